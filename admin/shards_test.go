@@ -66,8 +66,12 @@ func TestShardsOverHTTP(t *testing.T) {
 		}; !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
+		if got, want := get("match=nothing").Instances, []shardjson.Instance{{ID: "Web-1", Addr: "10.0.0.1:80", Shards: 2}}; !reflect.DeepEqual(got, want) {
+			t.Errorf("got the instances %+v, want %+v", got, want)
+		}
 		for query, want := range map[string]string{
-			"unserved": "broken lost slow >", "unserved&limit=2": "broken lost >lost", "unserved&limit=3": "broken lost slow >",
+			"match=0.1:80": "good slow >",
+			"unserved":     "broken lost slow >", "unserved&limit=2": "broken lost >lost", "unserved&limit=3": "broken lost slow >",
 			"unserved&limit=2&after=lost": "slow >", "match=wEB": "broken good slow >", "match=absent": "lost >",
 			"match=SP": "spare >", "match=nothing": ">", "unserved=false&after=slow": "spare >",
 		} {

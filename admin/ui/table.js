@@ -39,9 +39,10 @@ export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.
  * @param {(answer: Answer, asked: Asked) => Child | Child[]} of.summary is shown above the table
  * @param {string} of.empty is shown instead of the table if there are no rows
  * @param {(answer: Answer, asked: Asked) => Child | Child[]} [of.unmatched] explains why nothing matches the filter
+ * @param {string} [of.missing] is shown in place of the server's message if nothing is at the route's path
  * @returns {{refresh: () => void, filter: (label: string) => HTMLElement}} filter creates a search box for the parameter match
  */
-export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, also, columns, rows, summary, empty, unmatched }) {
+export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, also, columns, rows, summary, empty, unmatched, missing }) {
   /** The cursor at which each page starts, from the first page to the current one. @type {string[]} */
   let cursors = history.state?.cursors ?? [""];
   const turn = (/** @type {string[]} */ to) => {
@@ -68,7 +69,8 @@ export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, 
   const refresh = filter.follow(2000, into, ({ values, signal }) => {
     const shown = cursors, after = shown.at(-1) ?? "";
     const params = new URLSearchParams({ ...(typeof query === "function" ? query(values) : { ...query, ...values, limit: String(pageSize) }), ...(after && { after }) });
-    return Promise.all([get(`${route}?${params}`, signal), also?.(signal)]).then(([answer, more]) => view({ ...answer, ...more }, { values, signal, after }, shown), failed);
+    return Promise.all([get(`${route}?${params}`, signal), also?.(signal)]).then(([answer, more]) => view({ ...answer, ...more }, { values, signal, after }, shown),
+      (e) => (missing && e.code === "NoNode" ? h("p", { class: "note" }, missing) : failed(e)));
   }, () => h("p", { class: "empty", role: "status" }, "Loading…"));
   return { refresh, filter: (label) => filter.search("match", label) };
 }

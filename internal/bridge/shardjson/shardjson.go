@@ -7,6 +7,7 @@ package shardjson
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
@@ -56,28 +57,36 @@ type Counts struct {
 	Owners   int `json:"owners"` // the number of instances that hold a shard
 }
 
+// Instance is an instance that holds the locks of some shards.
+type Instance struct {
+	ID     string `json:"id"`
+	Addr   string `json:"addr,omitempty"`
+	Shards int    `json:"shards"`
+}
+
 // Listing is the result of [List].
 type Listing struct {
 	Counts
-	Shards []Shard `json:"shards"`         // sorted by name
-	Next   string  `json:"next,omitempty"` // Filter.After for the next page
+	Instances []Instance `json:"instances"`      // whatever the Filter
+	Shards    []Shard    `json:"shards"`         // sorted by name, with numbers in numeric order
+	Next      string     `json:"next,omitempty"` // Filter.After for the next page
 }
 
 // Filter selects the shards of a [Listing]. The zero value selects all.
 type Filter struct {
 	Unserved bool   // only the shards that should be served, but are not
-	Match    string // only those whose name, owner or planned instances contain this text, in any case
+	Match    string // only those whose name, owner, address or planned instances contain this, in any case
 	After    string // only those whose name sorts after this one
 	Limit    int    // the size of a page, or 0 for no limit
 }
 
 func (f Filter) selects(st recipes.ShardStatus) bool {
-	if st.Item <= f.After || f.Unserved && !st.Unserved() {
+	if compareNames(st.Item, f.After) <= 0 || f.Unserved && !st.Unserved() {
 		return false
 	}
 	text := strings.ToLower(f.Match)
 	contains := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
-	return contains(st.Item) || contains(st.ID) || slices.ContainsFunc(st.Planned, contains)
+	return contains(st.Item) || contains(st.ID) || contains(st.Addr) || slices.ContainsFunc(st.Planned, contains)
 }
 
 // List returns the shards of the Partitioner at path. If there are none at all,
@@ -89,10 +98,11 @@ func List(ctx context.Context, s *zk.Session, path string, f Filter) (Listing, e
 		return Listing{}, err
 	}
 	if len(all) == 0 {
-		why := errors.New("no Partitioner has shards at this path")
+		why := errors.New("no Partitioner has shards at this path: its instances may all have stopped")
 		return Listing{}, &zk.Error{Op: "shards", Path: path, Code: zk.ErrNoNode, Err: why}
 	}
-	l := Listing{Counts: count(all), Shards: []Shard{}}
+	slices.SortFunc(all, func(a, b recipes.ShardStatus) int { return compareNames(a.Item, b.Item) })
+	l := summarize(all)
 	for _, st := range all {
 		if !f.selects(st) {
 			continue
@@ -106,18 +116,21 @@ func List(ctx context.Context, s *zk.Session, path string, f Filter) (Listing, e
 	return l, nil
 }
 
-func count(all []recipes.ShardStatus) Counts {
-	c, owners := Counts{Total: len(all)}, map[string]bool{}
+// summarize returns a Listing that has the counts, but no shards yet.
+func summarize(all []recipes.ShardStatus) Listing {
+	c, owners := Counts{Total: len(all)}, map[string]Instance{}
 	for _, st := range all {
 		if st.Unserved() {
 			c.Unserved++
 		}
 		if st.Token != 0 {
-			owners[st.ID] = true
+			owners[st.ID] = Instance{st.ID, st.Addr, owners[st.ID].Shards + 1}
 		} else if st.LeftOut {
 			c.LeftOut++
 		}
 	}
 	c.Owners = len(owners)
-	return c
+	instances := slices.AppendSeq([]Instance{}, maps.Values(owners))
+	slices.SortFunc(instances, func(a, b Instance) int { return compareNames(a.ID, b.ID) })
+	return Listing{Counts: c, Instances: instances, Shards: []Shard{}}
 }

@@ -97,5 +97,67 @@ func TestConsoleShowsShards(t *testing.T) {
 	b.screenshot("shards-tree")
 	b.expects("404")
 	b.open("#/shards/typo")
-	b.shows(".note", "no Partitioner has shards at this path")
+	b.shows(".note", "or the path is wrong")
+}
+
+// The shards of a Partitioner without a Planner appear on the overview and on their
+// own page, but their locks are not among the user's.
+func TestConsoleShowsShardsAsShards(t *testing.T) {
+	t.Parallel()
+	m, b := consoleOf(t)
+	must(recipes.NewLock(m, "/shop/report").Acquire(t.Context()))(t)
+	var items []string
+	for i := range 120 {
+		items = append(items, fmt.Sprint(i+1))
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	ids := []string{"web-1", "web-2"}
+	for i, id := range ids {
+		p := recipes.NewPartitioner(m, "/shop/carts", id, items)
+		p.Addr, p.Retry = fmt.Sprintf("10.0.0.%d:8080", i+1), &recipes.Backoff{Base: time.Hour, Max: time.Hour}
+		p.Assign = func(_, items []string) map[string]string {
+			owners := map[string]string{}
+			for _, item := range items {
+				owners[item] = ids[len(item)/3]
+			}
+			return owners
+		}
+		p.Load = func(_ context.Context, shard string, _ *recipes.Held) error {
+			if shard == "7" {
+				return errors.New("bad disk")
+			}
+			return nil
+		}
+		running.Go(func() {
+			p.Run(ctx, func(ctx context.Context, _ string, _ *recipes.Held) error { <-ctx.Done(); return nil })
+		})
+	}
+
+	b.open("/write/#/")
+	b.shows(".hero.bad", "/shop/carts has 1 of 120 shards unserved")
+	b.click(".hero a")
+	b.rows(1)
+	b.shows("[data-key='7']", "Load has failed on web-1")
+	b.open("/write/#/recipes")
+	b.shows(".summary", "1 lock or election")
+	b.shows("tbody", "/shop/report")
+
+	b.open("/write/#/shards/shop/carts")
+	b.shows(".instances", "web-1 98")
+	b.shows(".instances", "web-2 21")
+	b.shows("tbody tr:nth-child(2) td:first-child", "2")
+	b.fits("shards-instances")
+	b.click("[data-turn=next]")
+	b.shows("tbody tr:first-child td:first-child", "51")
+	b.fill("input[type=search]", "10.0.0.2:")
+	b.rows(21)
+
+	b.expects("404")
+	stop()
+	running.Wait()
+	b.shows("#page .note", "Either all instances of its Partitioner have stopped")
+	b.fits("shards-stopped")
 }

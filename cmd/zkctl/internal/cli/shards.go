@@ -38,7 +38,7 @@ func shardsCommand(conn *connector, out *printer) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&filter.Unserved, "unserved", false, "list only the shards that should be served, but are not")
 	cmd.Flags().StringVar(&filter.Match, "match", "",
-		"list only the shards whose name, owner or planned instances contain this `text`")
+		"list only the shards whose name, owner, address or planned instances contain this `text`")
 	return cmd
 }
 

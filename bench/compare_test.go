@@ -3,6 +3,7 @@
 package bench
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"path/filepath"
@@ -20,9 +21,11 @@ var jobs atomic.Int64 // each job uses separate znodes
 type workload struct {
 	name, op       string
 	callers, bytes int
-	znodes, reads  int // see job
+	znodes, reads  int  // see job
+	apart          bool // see job
 	where          placement
-	rate           float64 // of calls that arrive at random, per second; 0 means that each caller repeats its call
+	round          time.Duration // how long BenchmarkRivals measures in each round; 0 means a second
+	rate           float64       // of calls that arrive at random, per second; 0 means that each caller repeats its call
 }
 
 // placement says which processes have the callers.
@@ -42,11 +45,19 @@ var workloads = []workload{
 	{name: "1,024 callers", op: "write", callers: 1024},
 	{name: "writes of 16 KiB, 64 callers", op: "write", callers: 64, bytes: 16 << 10},
 	{name: "lock handoffs, 100 contenders", op: "lock", callers: 100},
+	{name: "free locks, 1 caller", op: "lock", callers: 1, apart: true},
+	{name: "free locks, 64 callers", op: "lock", callers: 64, apart: true},
+	{name: "passages through a double barrier of 100", op: "barrier", callers: 100, round: 2 * time.Second},
+	{name: "passages through a double barrier of 1,000", op: "barrier", callers: 1000, round: 6 * time.Second},
+	{name: "items through queues of their own, 1 caller", op: "queue", callers: 1, apart: true},
+	{name: "items through queues of their own, 64 callers", op: "queue", callers: 64, apart: true},
 	{name: "items through a queue, 16 callers that put and take", op: "queue", callers: 16},
 	{name: "8 producers and 8 consumers", op: "consume", callers: 8},
 	{name: "the same, all in one process", op: "consume", callers: 8, where: together},
 	{name: "sessions opened and closed, 16 callers", op: "session", callers: 16},
 }
+
+func (w workload) roundTime() time.Duration { return cmp.Or(w.round, time.Second) }
 
 // spread returns how many callers each process has.
 func (w workload) spread(turn, leader int) (callers [members]int) {
@@ -72,6 +83,7 @@ func (r *contestant) run(tb testing.TB, w workload, turn int, while time.Duratio
 	callers := w.spread(turn, max(r.leader(), 0)) // during an election any process will do
 	for i, p := range r.all {
 		j := job{Op: w.op, Callers: callers[i], Bytes: w.bytes, Znodes: w.znodes, Reads: w.reads, Path: path, Addr: r.addrs[i], For: while}
+		j.Size, j.Apart = w.callers, w.apart
 		j.Rate = w.rate * float64(callers[i]) / float64(w.callers)
 		j.Seed = uint64(turn*members + i) // in a turn, all systems get the same arrivals
 		if *traces != "" {
@@ -93,11 +105,11 @@ func (r *contestant) run(tb testing.TB, w workload, turn int, while time.Duratio
 	return rate, tallies
 }
 
-// warmUp runs a workload until its rate has stopped rising: two seconds in a row are less than 5 % above the best before.
+// warmUp runs a workload until its rate has stopped rising: two rounds in a row are less than 5 % above the best before.
 func (r *contestant) warmUp(tb testing.TB, w workload) {
 	tb.Helper()
 	for best, steady := 0.0, 0; steady < 2; steady++ {
-		if rate, _ := r.run(tb, w, 0, time.Second); rate > 1.05*best {
+		if rate, _ := r.run(tb, w, 0, w.roundTime()); rate > 1.05*best {
 			best, steady = rate, -1
 		}
 	}
@@ -140,7 +152,7 @@ func compare(b *testing.B, workloads []workload, rounds int, systems []*contesta
 		for _, r := range able {
 			r.warmUp(b, w)
 		}
-		scores := takeTurns(b, w, rounds, time.Second, able)
+		scores := takeTurns(b, w, rounds, w.roundTime(), able)
 		fmt.Print("| ", w.name)
 		for _, name := range names {
 			fmt.Print(" | ", scores[name].cell(scores["ZooKeeper"]))
@@ -216,8 +228,11 @@ func TestP99OfTallies(t *testing.T) {
 // Every workload makes progress on every system that is started.
 func TestWorkloadsMakeProgress(t *testing.T) {
 	for _, r := range startContestants(t, "zk", "zk's clients", "zk's port") {
-		for _, op := range []string{"write", "lock", "queue", "consume", "session"} {
+		for _, op := range []string{"write", "lock", "barrier", "queue", "consume", "session"} {
 			r.try(t, workload{op: op, callers: 6}, 0)
+		}
+		for _, op := range []string{"lock", "queue"} {
+			r.try(t, workload{op: op, callers: 6, apart: true}, 0)
 		}
 	}
 }

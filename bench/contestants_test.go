@@ -63,18 +63,21 @@ func (l lineup) startAll(names []string) (all []*contestant) {
 
 func (l lineup) start(name string) (r contestant) {
 	switch name {
-	case "zk", "etcd":
+	case "zk":
 		r = l.system(name)
+	case "etcd":
+		r = l.system(name)
+		r.can = func(w workload) bool { return w.op != "barrier" }
 	case "zk's clients":
 		r = l.clientsOf("zk", "remote")
 	case "zk's port":
 		r = l.clientsOf("zk", "")
 	case "etcd's clients":
 		r = l.clientsOf("etcd", name)
-		r.can = func(w workload) bool { return w.op != "lock" && w.op != "session" } // they have no leases
+		r.can = func(w workload) bool { return w.op != "lock" && w.op != "barrier" && w.op != "session" } // they have no leases
 	case "floor", "floor without tree", "floor without raft":
 		r = l.system(name)
-		r.can = func(w workload) bool { return w.op == "write" || w.op == "lock" }
+		r.can = func(w workload) bool { return w.op == "write" || w.op == "lock" && !w.apart }
 	case "floor's clients":
 		r = l.system("floor")
 		r.all = l.system(name).all

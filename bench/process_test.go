@@ -40,10 +40,12 @@ type setup struct {
 type job struct {
 	Op      string // see callers, serveAlone and serveMillion; "memory", "live" and "leads" are only questions
 	Callers int
+	Size    int    // of a "barrier": the callers of all processes
 	Bytes   int    // of each write; 0 means 100
 	Znodes  int    // of the tree that the job reads, in which each has Bytes; 0 if it needs none
 	Reads   int    // the percentage of reads in a "mix"
 	Path    string // unique to this job
+	Apart   bool   // each caller has its own "lock" or "queue"
 	Addr    string // the servers that clients connect to
 	For     time.Duration
 	Trace   string  // a file for an execution trace, or ""
@@ -220,18 +222,20 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 			})
 			continue
 		}
-		if j.Op != "write" || i < 10 { // additional callers share sessions, as they do in a program
+		if j.Op != "write" && j.Op != "barrier" || i < 10 { // additional callers share sessions, as they do in a program
 			s, err := p.connect(ctx, j.Addr)
 			if err != nil {
 				return nil, nil, err
 			}
 			sessions = append(sessions, s)
 		}
-		s := sessions[len(sessions)-1]
+		s, path := sessions[len(sessions)-1], j.Path
+		if j.Op == "write" || j.Op == "read" || j.Apart {
+			path = fmt.Sprintf("%s-%d-%d", j.Path, os.Getpid(), i)
+		}
 		switch j.Op {
 		case "write":
 			s := sessions[i%len(sessions)]
-			path := fmt.Sprintf("%s-%d-%d", j.Path, os.Getpid(), i)
 			if err := s.create(path); err != nil {
 				return nil, nil, err
 			}
@@ -242,15 +246,16 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 				return nil, nil, err
 			}
 			sessions = append(sessions, spare)
-			path := fmt.Sprintf("%s-%d-%d", j.Path, os.Getpid(), i)
 			if err := cmp.Or(s.create(path), s.set(path, value)); err != nil {
 				return nil, nil, err
 			}
 			do = append(do, func() error { return s.(reader).read(path, spare) })
 		case "lock":
-			do = append(do, s.lock(j.Path))
+			do = append(do, s.lock(path))
+		case "barrier":
+			do = append(do, sessions[i%len(sessions)].(participant).barrier(path, j.Size))
 		case "queue":
-			put, take := s.queue(j.Path)
+			put, take := s.queue(path)
 			do = append(do, func() error {
 				if err := put(); err != nil {
 					return err

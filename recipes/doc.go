@@ -143,7 +143,7 @@
 //
 // The documentation of each recipe states its cost on a member, where reads and
 // watches are local and send no messages. On a client, such as a *zk.Remote,
-// every read and every watch is a round trip to a member, so a client should
+// every read and every watch is a request to a member, so a client should
 // keep frequently read data in a [Cache] or a [Live].
 //
 // # Read errors

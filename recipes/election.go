@@ -167,7 +167,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 		own.end(fault.SessionOver(err))
 		return nil, err
 	}
-	r, err := acquireAfterGrace(ctx, c, e.waitQueue(), e.Path)
+	r, err := newAdmission(c, e.waitQueue(), e.Path).await(ctx)
 	if err != nil {
 		own.end(fault.SessionOver(err))
 		c.RemoveAsync()

@@ -86,7 +86,8 @@ func awaitAll(ctx context.Context, c *contend.Contender, locks []*Lock) error {
 	for i, z := range c.Znodes() {
 		all.Go(func() {
 			var releaseOps []zk.Op // stays empty, because these locks do not set Grace
-			err := z.AwaitCondition(waiting, locks[i].acquireCondition(waiting, &z, &releaseOps))
+			a := locks[i].admission(&z)
+			err := z.AwaitCondition(waiting, locks[i].acquireCondition(waiting, a, &releaseOps))
 			first <- err
 			// Once this znode is first in its queue, keep watching it while the
 			// other znodes wait, in case it is deleted.

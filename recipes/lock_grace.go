@@ -58,7 +58,7 @@ const (
 // that call computed when the grace period ends, readGrace keeps that end time,
 // so that reading the record again does not restart the grace period.
 func readGrace(ctx context.Context, s *zk.Session, path string, seen grace) (grace, error) {
-	data, st, err := s.Get(ctx, path+graceSuffix)
+	data, st, err := s.GetString(ctx, path+graceSuffix)
 	if fault.NoNode(err) {
 		return grace{}, nil
 	}
@@ -66,7 +66,7 @@ func readGrace(ctx context.Context, s *zk.Session, path string, seen grace) (gra
 		return grace{}, err
 	}
 	var g grace
-	if json.Unmarshal(data, &g) != nil || g.Holder == 0 || g.Millis <= 0 {
+	if json.Unmarshal([]byte(data), &g) != nil || g.Holder == 0 || g.Millis <= 0 {
 		g = grace{} // not a valid record
 	}
 	g.exists, g.version = true, st.Version
@@ -111,33 +111,6 @@ func (g grace) start(ctx context.Context, c *contend.Contender, path string) tim
 		c.Session.Txn(ctx, append(steps, c.Guard())...)
 	}
 	return g.remaining(c.Session)
-}
-
-// acquireAfterGrace waits until no predecessor blocks c, and the grace period of
-// a crashed holder of the Lock at path is over. It serves the recipes that share
-// a Lock's wait queue, but have no Grace of their own.
-func acquireAfterGrace(
-	ctx context.Context, c *contend.Contender, queue contend.WaitQueue, path string,
-) (*contend.Grant, error) {
-	var g grace
-	return c.AwaitAndGrant(ctx, func(watching context.Context) (done bool, w contend.Wakeup, err error) {
-		blocked, w, err := queue.WatchPredecessor(watching, c)
-		if blocked || err != nil {
-			return false, w, err
-		}
-		if g, err = readGrace(watching, c.Session, path, g); err != nil {
-			return false, contend.Wakeup{}, err
-		}
-		if left := g.start(ctx, c, path); left > 0 {
-			return false, contend.Wakeup{After: left}, nil
-		}
-		if g.Holder != 0 {
-			// Ignore a failure. Another reader may delete the record first, and
-			// one whose end has passed delays nobody.
-			c.Session.Txn(ctx, c.Guard(), zk.OpDelete(path+graceSuffix, zk.AnyVersion))
-		}
-		return true, contend.Wakeup{}, nil
-	})
 }
 
 func (g grace) encode() []byte {

@@ -7,6 +7,7 @@
 //   - layout names the recipes' znodes.
 //   - shutdown connects the recipes to their member's graceful shutdown.
 //   - watchqueue gives the watch of a Cache a larger event buffer.
+//   - readahead lets a recipe send several reads of a client together.
 //   - timings carries the recipes' metrics to package admin.
 //   - jobjson is the JSON in which the REST API and zkctl show jobs.
 //   - shardjson is the JSON in which they show shards.
@@ -15,6 +16,6 @@
 //   - quota tells the REST API whether its member enforces a quota.
 //
 // Of the other internal packages, they may import only those in util and
-// platform. The engine imports layout, shutdown, watchqueue, nocopy and quota,
-// so these five must not import the public packages either.
+// platform. The engine imports layout, shutdown, watchqueue, readahead, nocopy
+// and quota, so these must not import the public packages either.
 package bridge

@@ -16,7 +16,9 @@ func (s *Session) OpenView(ctx context.Context) (session.View, error) {
 	if err != nil {
 		return nil, s.wrap(session.Target{Op: "view"}, err)
 	}
-	return &sessionView{ctx: ctx, session: s, pinned: pinned}, nil
+	v := &sessionView{ctx: ctx, session: s, pinned: pinned, ahead: s.batchOf(ctx)}
+	v.ahead.use(v)
+	return v, nil
 }
 
 // sessionView implements session.View on a client. The snapshot itself is
@@ -25,6 +27,7 @@ type sessionView struct {
 	ctx     context.Context // the context of OpenView, because a View's methods take none
 	session *Session
 	pinned  *View
+	ahead   *batch // the batch of ctx, or nil
 
 	// listed caches the children that ScanNames has returned, with their data.
 	// Recipes often list a directory and then get each child, so the member
@@ -43,9 +46,17 @@ func (v *sessionView) call(at session.Target, q Request) (*Reply, error) {
 	if why := state.BadPath(at.Path); why != "" { // check the caller's path, which a prefix could make valid
 		return nil, at.Reject(state.ErrBadArguments, why)
 	}
-	q.Path = at.Full
+	q.Path, q.View = at.Full, v.pinned.id
+	if c := v.ahead.await(v.ctx, &q); c != nil {
+		return c.reply, v.session.wrap(at, c.err)
+	}
 	p, err := v.pinned.Call(v.ctx, &q)
 	return p, v.session.wrap(at, err)
+}
+
+func (v *sessionView) hasListed(path string) bool {
+	_, ok := v.listed[path]
+	return ok
 }
 
 func (v *sessionView) Get(at session.Target) (session.Node, error) {

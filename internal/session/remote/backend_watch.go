@@ -17,11 +17,16 @@ import (
 // Canceling ctx ends the watch, unless the watch is of the kind WatchCreated.
 func (s *Session) call(ctx context.Context, at session.Target, q Request, r *watch.Receiver) (*Reply, error) {
 	q.Path = at.Full
+	ahead := s.batchOf(ctx)
 	if r == nil {
+		if c := ahead.await(ctx, &q); c != nil {
+			return c.reply, s.wrap(at, c.err)
+		}
 		q.Watch = 0
 		p, err := s.link.Call(ctx, &q)
 		return p, s.wrap(at, err)
 	}
+	ahead.Forget()
 	w := &Watch{Deliver: func(ev *Event) { s.deliver(r, ev) }}
 	s.watchMu.Lock()
 	if s.watches != nil { // if the session has ended, the link fails the request

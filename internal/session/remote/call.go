@@ -28,8 +28,9 @@ func (connectionLost) Unwrap() error { return state.ErrUnavailable }
 // call is a request that is waiting for its reply.
 type call struct {
 	Request
-	size int           // size in bytes; set only for writes
-	done chan struct{} // closed when reply or err is set
+	size  int           // size in bytes; set only for writes
+	ahead bool          // a batch has sent the request, and nobody may ever wait for it
+	done  chan struct{} // closed when reply or err is set
 
 	// Guarded by the Link's mutex.
 	reply  *Reply
@@ -42,17 +43,15 @@ type call struct {
 	late   func(state.Outcome, error) // receives the outcome of a write whose caller has stopped waiting
 }
 
-// startLocked gives a request its ID, and sends it if there is a connection.
-func (l *Link) startLocked(q *Request, size int) *call {
+// startLocked gives a new call its ID, and sends it if there is a connection.
+func (l *Link) startLocked(c *call) {
 	l.lastID++
-	c := &call{Request: *q, size: size, done: make(chan struct{})}
-	c.ID = l.lastID
+	c.ID, c.done = l.lastID, make(chan struct{})
 	l.calls[c.ID] = c
-	if q.Kind == KindWrite {
+	if c.Kind == KindWrite {
 		l.window.writes = append(l.window.writes, c)
 	}
 	l.sendLocked(c)
-	return c
 }
 
 func (l *Link) sendLocked(c *call) {
@@ -119,7 +118,8 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 		}
 		return nil, err
 	}
-	c := l.startLocked(q, 0)
+	c := &call{Request: *q}
+	l.startLocked(c)
 	if w != nil {
 		w.id, w.kind, w.path, w.token = c.ID, q.Watch, q.Path, q.N
 		l.watches[c.ID] = w
@@ -383,7 +383,8 @@ func (l *Link) startWrite(ctx context.Context, q *Request, size int) (*call, err
 	if l.err != nil {
 		return nil, l.err
 	}
-	c := l.startLocked(q, size)
+	c := &call{Request: *q, size: size}
+	l.startLocked(c)
 	if c.err == nil {
 		c.weight = weight
 		l.window.bytes += weight

@@ -207,7 +207,8 @@ func (l *Link) adopt(c *Conn, w *Welcome) *connection {
 }
 
 // drop closes a connection, and fails the pending calls that read from views,
-// because views do not survive their connection.
+// because views do not survive their connection. It also fails the calls that read
+// ahead, which would otherwise pile up during an outage.
 func (l *Link) drop(cn *connection) {
 	l.mu.Lock()
 	l.conn = nil
@@ -219,7 +220,7 @@ func (l *Link) drop(cn *connection) {
 		}
 	}
 	for _, c := range l.calls {
-		if c.View != 0 {
+		if c.View != 0 || c.ahead {
 			l.completeLocked(c, nil, errViewLost)
 		}
 	}

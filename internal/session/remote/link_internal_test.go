@@ -28,7 +28,8 @@ func TestCallThatIsAnsweredAndCanceledLeavesNoDelay(t *testing.T) {
 	cancel()
 	l, cn := &Link{calls: map[uint64]*call{}}, &connection{Conn: new(Conn)}
 	for range 100 { // select takes either case
-		c := l.startLocked(&Request{Kind: KindGet}, 0)
+		c := &call{Request: Request{Kind: KindGet}}
+		l.startLocked(c)
 		l.handleReply(cn, &Reply{ID: c.ID})
 		l.await(ctx, c)
 	}

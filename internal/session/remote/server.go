@@ -105,6 +105,7 @@ func reasonText(err error) string {
 // serve answers requests until the connection or the session ends.
 func (c *server) serve() error {
 	defer c.releaseAll()
+	var read Reply // serves all reads, because a reply is encoded before it is queued
 	for {
 		b, err := c.conn.NextRequest()
 		if c.expired.Load() {
@@ -115,7 +116,7 @@ func (c *server) serve() error {
 			return cmp.Or(context.Cause(c.ctx), c.s.Err(), err)
 		}
 		c.conn.meter.MessageReceived()
-		q, err := ReadRequest(b)
+		q, err := ReadRequest(b) // what keeps q gets a copy, so that a read does not allocate it
 		if err != nil && q.Kind != KindWrite {
 			return err
 		}
@@ -137,18 +138,20 @@ func (c *server) serve() error {
 		case q.Kind == KindRenew:
 			c.renew(q.ID)
 		case q.Kind == KindWrite:
-			c.write(&q, len(b))
+			c.write(q, len(b))
 		case q.Kind == KindSync:
-			c.startWait(&q, &c.syncs, maxWaits)
+			c.startWait(q, &c.syncs, maxWaits)
 		case q.Kind == KindChanges:
-			c.startWait(&q, &c.feeds, maxWaits)
+			c.startWait(q, &c.feeds, maxWaits)
 		case q.Kind == KindTurn: // each waiter is an ephemeral znode, so allow for the limit on those
-			c.startWait(&q, &c.turns, maxWaits+c.s.Limits.Ephemerals)
+			c.startWait(q, &c.turns, maxWaits+c.s.Limits.Ephemerals)
 		default:
-			p, began := &Reply{ID: q.ID}, c.begin()
-			err := c.read(&q, p)
+			began := c.begin()
+			read.ID = q.ID
+			err := c.read(&q, &read)
 			c.end(q.Kind, began)
-			c.reply(p, err)
+			c.reply(&read, err)
+			read = Reply{}
 		}
 	}
 }
@@ -282,7 +285,7 @@ func (c *server) release(id uint64) {
 // such goroutines is limited for each kind of request. The running argument
 // points to the field of c that counts them for this kind. If that count has
 // already reached the limit argument, the request fails with ErrThrottled.
-func (c *server) startWait(q *Request, running *int, limit int) {
+func (c *server) startWait(q Request, running *int, limit int) {
 	p := &Reply{ID: q.ID}
 	c.mu.Lock()
 	full := *running >= limit
@@ -302,7 +305,7 @@ func (c *server) startWait(q *Request, running *int, limit int) {
 		if q.Kind == KindSync {
 			defer c.end(q.Kind, c.begin())
 		}
-		err := c.await(ctx, q, p)
+		err := c.await(ctx, &q, p)
 		c.conn.AwaitRoom()
 		c.forget(q.ID)
 		c.mu.Lock()

@@ -13,16 +13,16 @@ import (
 // last applied write, the method proposes the transaction. Any other request is
 // one that the client is resending after a reconnect. Such a request is not
 // proposed again, but is answered from the outcomes in the session's record.
-func (c *server) write(q *Request, size int) {
+func (c *server) write(q Request, size int) {
 	p := &Reply{ID: q.ID}
 	if q.ID > c.history.Last {
-		if err := c.propose(q, p, size); err != nil {
+		if err := c.propose(&q, p, size); err != nil {
 			c.reply(p, err)
 		}
 		return
 	}
 	if out, ok := c.history.Outcome(q.ID); ok {
-		c.setOutcome(q, p, out)
+		c.setOutcome(&q, p, out)
 	} else { // no other reply has this code; see call.overtaken
 		p.Code, p.Reason = state.ErrUnavailable, "a member refused it, and then the connection was lost"
 	}

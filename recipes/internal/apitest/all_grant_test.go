@@ -935,7 +935,7 @@ func TestGrantCosts(t *testing.T) {
 		watches("nobody is left", 0)
 
 		get(lockAll(sc.s[0], "/app/lock/a", "/app/lock/b", "/app/lock/c"))()
-		costs("joining three lines", 1, 0, 12, func() { next = sc.joins(t, ctx, 1, 3, lockAll(sc.s[1], "/app/lock/a", "/app/lock/b", "/app/lock/c")) })
+		costs("joining three lines", 1, 0, 12+graceWatches(3), func() { next = sc.joins(t, ctx, 1, 3, lockAll(sc.s[1], "/app/lock/a", "/app/lock/b", "/app/lock/c")) })
 		watches("three locks are waited for", 9+graceWatches(3)) // the holder's, two for each path
 		costs("hand-over of three locks", 1, 0, 12, func() {
 			release()

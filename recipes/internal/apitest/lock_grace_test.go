@@ -438,3 +438,28 @@ func TestRWLockAndElectionLeaveAForeignGraceZnodeAlone(t *testing.T) {
 		}
 	})
 }
+
+// A client reads the grace record together with its nearest predecessors. If it
+// then needs more reads to find that no writer is left, that answer is too old.
+func TestReaderOnClientSeesGraceRecordWrittenDuringItsSearch(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		crashing := acquire(t, ctx, recipes.NewLock(s, "/l"))
+		waiting, giveUp := context.WithCancel(ctx)
+		defer giveUp()
+		for range 4 {
+			start(waiting, recipes.NewRWLock(s, "/l").RLock)
+		}
+		far := recipes.NewRWLock(client(t, ctx, c), "/l")
+		const roundTrip = 100 * time.Millisecond
+		c.ClientNetwork().Latency(roundTrip/2, roundTrip/2)
+		reader := start(waiting, far.RLock)
+		time.Sleep(2 * roundTrip) // its write and its first reads are done
+		_, err = s.Txn(ctx, zk.OpCreate("/l-grace", []byte(`{"holder":1,"millis":60000}`), zk.Persistent),
+			zk.OpDelete(crashing.Path(), zk.AnyVersion))
+		must(t, err)
+		still(t, "the grace period is running", reader)
+	})
+}

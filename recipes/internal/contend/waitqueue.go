@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/readahead"
 	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
@@ -115,11 +116,17 @@ func (l WaitQueue) TryJoin(ctx context.Context, s *zk.Session, dir string, join 
 // contender that would block a new contender. If busy is false, the result
 // others reports whether dir has any other children.
 func (l WaitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy, others bool, err error) {
-	busy, seen, err := l.scanContenders(ctx, s, dir)
+	reading, ahead := readahead.Begin(ctx, s)
+	listing := readahead.Sequential(dir)
+	if l.Reader {
+		listing = readahead.Names(dir, "")
+	}
+	ahead.Expect(listing, readahead.Exists(dir))
+	busy, seen, err := l.scanContenders(reading, s, dir)
 	if busy || err != nil {
 		return busy, false, err
 	}
-	st, _, err := s.Exists(ctx, dir)
+	st, _, err := s.Exists(reading, dir)
 	if err == nil && st.NumChildren > 0 && !seen { // a contender may have joined between the two reads
 		busy, _, err = l.scanContenders(ctx, s, dir)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/readahead"
 	"github.com/zk/zk/internal/util/wait"
 )
 
@@ -227,6 +228,7 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 			w.locked(func() { w.todo.Add(&todo) })
 		}
 	}()
+	ctx, ahead := readahead.Begin(ctx, src.Session)
 	update := func(v *zk.View) error {
 		// More events may have arrived since we took todo from the watch. We
 		// cannot tell whether their changes happened before or after the view
@@ -240,7 +242,8 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		// unless it is known to be outdated. Otherwise one wrong ACL would make
 		// all callers fail at the same time.
 		outdated := todo.Whole || len(todo.paths) > 0
-		err := m.refresh(src.Session, v, src.Dir, &todo)
+		r := Reader{Root: src.Dir, Depth: 2, View: v, Remote: src.Session.Member() == nil, Pause: func() {}, Ahead: ahead}
+		err := m.refresh(&r, &todo)
 		if err != nil && (outdated || !errors.Is(err, zk.ErrNoAuth)) {
 			return err
 		}
@@ -264,10 +267,10 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 	}
 }
 
-// refresh updates m.tree to the state of the view v, by reading the paths in
-// todo. It fails if the session may not read dir.
-func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) error {
-	r := Reader{Root: dir, Depth: 2, View: v, Remote: s.Member() == nil, Pause: func() {}}
+// refresh updates m.tree to the state of r's view, by reading the paths in todo.
+// It fails if the session may not read r.Root.
+func (m *Mirror) refresh(r *Reader, todo *Backlog) error {
+	dir := r.Root
 	tree, err := r.Refresh(m.tree, todo)
 	if err != nil {
 		return err
@@ -288,7 +291,7 @@ func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) e
 	hidden := root.Stat.NumChildren - children
 	if !todo.Whole && (hidden != m.hidden || !found) {
 		todo.Whole = true
-		return m.refresh(s, v, dir, todo)
+		return m.refresh(r, todo)
 	}
 	m.tree, m.children, m.hidden = tree, children, hidden
 	return nil

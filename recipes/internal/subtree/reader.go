@@ -6,9 +6,9 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/readahead"
 	"github.com/zk/zk/internal/util/zkpath"
 )
 
@@ -36,6 +36,9 @@ type Reader struct {
 	View   *zk.View
 	Remote bool   // whether View belongs to a client, where each read is a round trip
 	Pause  func() // called between reads, so that the caller can drain its watch
+
+	// Ahead is the Batch of the context with which View was opened.
+	Ahead readahead.Batch
 
 	// Kept, if not nil, collects the roots of the subtrees that stay in the copy
 	// although they are unreadable (see keepClosed and Outdated).
@@ -327,23 +330,22 @@ func (r *Reader) covers(path string) bool {
 	return zkpath.Within(path, r.Root) && (r.Depth == 0 || level(path)-level(r.Root) < r.Depth)
 }
 
-// get reads the znodes at the given paths, concurrently if it runs on a client.
-// The result has a zero Znode for each path that is to be left out of the copy
-// (see leavesOut).
+// get reads the znodes at the given paths, on a client in one round trip. The
+// result has a zero Znode for each path that is to be left out of the copy (see
+// leavesOut).
 func (r *Reader) get(paths []string) ([]zk.Znode, error) {
 	defer r.Pause()
-	znodes, errs := make([]zk.Znode, len(paths)), make([]error, len(paths))
-	var reads sync.WaitGroup
-	for i, path := range paths {
-		if r.Remote {
-			reads.Go(func() { znodes[i], errs[i] = r.View.Get(path) })
-		} else {
-			znodes[i], errs[i] = r.View.Get(path)
+	if r.Remote {
+		reads := make([]readahead.Read, len(paths))
+		for i, path := range paths {
+			reads[i] = readahead.ViewGet(path)
 		}
+		r.Ahead.Expect(reads...)
 	}
-	reads.Wait()
-	for i, err := range errs {
-		if err != nil && !r.leavesOut(paths[i], err) {
+	znodes := make([]zk.Znode, len(paths))
+	for i, path := range paths {
+		var err error
+		if znodes[i], err = r.View.Get(path); err != nil && !r.leavesOut(path, err) {
 			return nil, err
 		}
 	}

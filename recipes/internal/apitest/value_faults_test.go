@@ -238,3 +238,26 @@ func TestWatchSeesChangeDuringSuspension(t *testing.T) {
 		}
 	})
 }
+
+// Update writes on a goroutine of its own, which the read must not overtake.
+func TestSyncWaitsForAnUpdateThatHasTimedOut(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		v := recipes.NewValue[int](s, "/n")
+		for want := 1; want <= 10; want++ {
+			c.StallDisk(0, 500*time.Millisecond)
+			brief, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+			_, err := v.Update(brief, func(int) (int, error) { return want, nil })
+			cancel()
+			if !zk.MaybeApplied(err) {
+				t.Fatalf("got %v, want an unknown outcome", err)
+			}
+			must(t, s.Sync(ctx))
+			if got, _, err := v.Get(ctx); got != want {
+				t.Fatalf("got %d, %v, want %d", got, err, want)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}

@@ -50,7 +50,7 @@ func Peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 func Change(
 	ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error),
 ) (zk.Stat, error) {
-	return changeWith(ctx, s, path, nil, next)
+	return changeWith(ctx, s, path, Replace, next)
 }
 
 // replacer is the function that performs the conditional write of a
@@ -58,15 +58,11 @@ func Change(
 // function to create a missing znode differently.
 type replacer func(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error)
 
-// changeWith is like Change, but writes the znode by calling store. If store is
-// nil, it uses Replace.
+// changeWith is like Change, but writes the znode by calling store.
 func changeWith(
 	ctx context.Context, s *zk.Session, path string, store replacer,
 	next func(z zk.Znode) (data []byte, write bool, err error),
 ) (zk.Stat, error) {
-	if store == nil {
-		store = Replace
-	}
 	var t Ticket
 	defer t.End()
 	current := false

@@ -27,6 +27,7 @@ type Combiner struct {
 	waiting  []*combinedCall
 	inflight int                // the number of callers still waiting for the current write
 	cancel   context.CancelFunc // cancels the current write; called when no caller is waiting any more
+	stored   chan struct{}      // closed when the latest call of store has returned, or nil
 }
 
 // LazyCombiner holds a Combiner that is allocated on first use. Unlike a
@@ -115,11 +116,14 @@ func (r *combinedCall) apply(z zk.Znode, fn func(z zk.Znode) (data []byte, write
 // abandonCall withdraws a call whose context is done, and returns the error for
 // its caller. If the call is already part of a batch, the write may still be
 // applied, so the error reports an unknown outcome.
+//
+// The last caller to leave cancels the write, and waits until the session has
+// noticed that. Only then does a linearizable read wait for the write's outcome.
 func (c *Combiner) abandonCall(ctx context.Context, op, path string, r *combinedCall) error {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	select {
 	case err := <-r.done:
+		c.mu.Unlock()
 		return err
 	default:
 	}
@@ -130,10 +134,31 @@ func (c *Combiner) abandonCall(ctx context.Context, op, path string, r *combined
 		err.MaybeApplied, r.abandoned = true, true
 		c.inflight--
 	}
+	var stored chan struct{}
 	if len(c.waiting) == 0 && c.inflight == 0 && c.cancel != nil {
 		c.cancel()
+		stored = c.stored
+	}
+	c.mu.Unlock()
+	if stored != nil {
+		<-stored
 	}
 	return err
+}
+
+// replace is the replacer for all of the Combiner's writes.
+func (c *Combiner) replace(
+	ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op,
+) (zk.Stat, error) {
+	stored := make(chan struct{})
+	defer close(stored)
+	c.mu.Lock()
+	c.stored = stored
+	c.mu.Unlock()
+	if c.store != nil {
+		return c.store(ctx, s, z, data, extra...)
+	}
+	return Replace(ctx, s, z, data, extra...)
 }
 
 // runBatches writes one batch after another until no calls are waiting. It
@@ -170,7 +195,7 @@ func (c *Combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	var s *zk.Session
 	err := call.OnSession(ctx, src, "change", path, func(on *zk.Session) error {
 		s = on
-		_, err := changeWith(ctx, s, path, c.store, func(z zk.Znode) ([]byte, bool, error) {
+		_, err := changeWith(ctx, s, path, c.replace, func(z zk.Znode) ([]byte, bool, error) {
 			early = len(calls)
 			enter()
 			return applyCalls(calls, z)
@@ -196,7 +221,7 @@ func (c *Combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	for _, r := range calls {
 		end := err
 		if alone {
-			_, end = changeWith(ctx, s, path, c.store, func(z zk.Znode) ([]byte, bool, error) {
+			_, end = changeWith(ctx, s, path, c.replace, func(z zk.Znode) ([]byte, bool, error) {
 				return applyCalls([]*combinedCall{r}, z)
 			})
 		}

@@ -143,6 +143,10 @@ func TestReplaceTakesAFreeID(t *testing.T) {
 		must(t, err)
 		must(t, add(ctx, s, q, "second", opt))
 		wants(t, running.Ack(ctx), recipes.ErrBroken)
+		eventually(t, "the first job's claim stays", func() bool { // the third job gets the same name
+			claims, _, err := s.Exists(ctx, "/jobs/taken")
+			return err == nil && claims.NumChildren == 0
+		})
 		must(t, s.DeleteTree(ctx, "/jobs/entries")) // leaves the record, as kazoo would
 		must(t, add(ctx, s, q, "third", opt))
 		must(t, add(ctx, s, q, "fourth", opt))

@@ -66,7 +66,7 @@ func TestRunTakesAsManyRetriesAsItMay(t *testing.T) {
 		{[]int{0, 2}, MaxRunJobs, 4},
 		{[]int{1, 3}, 2, 3}, // the last job is less urgent than the first
 	} {
-		w, id := queueWith(t, FormatTenants, jobs...)
+		w, id := queueWith(t, formatTenants, jobs...)
 		for _, i := range test.retried {
 			mark := "/q/entries/" + jobs[i] + "/claimed"
 			w.must(t, id, OpCreate(mark, nil, 0), OpDelete(mark, AnyVersion))
@@ -78,12 +78,12 @@ func TestRunTakesAsManyRetriesAsItMay(t *testing.T) {
 	}
 }
 
-// A member without FormatTenants reads the retries as too many jobs, and this
+// A member without formatTenants reads the retries as too many jobs, and this
 // build must give the same result until the format is raised.
 func TestBadRetriesChangeNothing(t *testing.T) {
 	for format, counts := range map[uint64][]int32{
 		formatRuns:    {RunJobs(1, 1), RunJobs(MaxRunJobs, MaxRunJobs), -1, -1<<16 | 1},
-		FormatTenants: {RunJobs(0, 1), RunJobs(1<<16+1, 1), RunJobs(1, -1), RunJobs(1, MaxRunJobs+1), (MaxRunJobs+1)<<16 | 1, -1<<16 | 1},
+		formatTenants: {RunJobs(0, 1), RunJobs(1<<16+1, 1), RunJobs(1, -1), RunJobs(1, MaxRunJobs+1), (MaxRunJobs+1)<<16 | 1, -1<<16 | 1},
 	} {
 		w, id := queueWith(t, format, firstJob)
 		for _, jobs := range counts {

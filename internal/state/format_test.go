@@ -108,7 +108,7 @@ func sampleCommands(t *testing.T, version int) {
 	if version >= formatRuns {
 		ops = append(ops, opRun(500, 4<<20), Op{Kind: ClaimRun, Path: "/q", Jobs: 1, Null: true, ACL: ReadACL()})
 	}
-	if version >= FormatTenants {
+	if version >= formatTenants {
 		ops = append(ops, opRun(RunJobs(500, 20), 4<<20))
 	}
 	for _, o := range ops {

@@ -84,7 +84,7 @@ func sampleWorldOf(format uint64) *world {
 	if format >= formatForgetting {
 		w.do(Request{Kind: ReqMember, Member: Member{ID: "never-added", Addr: "a4"}})
 	}
-	if format >= FormatTenants {
+	if format >= formatTenants {
 		w.txn(a, opTenantJob("a"), opTenantJob("a"), opTenantJob("a"), opTenantJob("b"), opTenantJob("c"))
 		w.txn(a, OpCreate("/q/tenant-controls/limit-", []byte("2"), Parents), OpCreate("/q/tenant-controls/hold-c", nil, 0).WithTTL(9000))
 		w.txn(a, OpClaim("/q"), OpClaim("/q"))

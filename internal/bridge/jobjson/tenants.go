@@ -30,15 +30,14 @@ func Tenants(
 }
 
 // HasStoppedTenants reports whether a tenant of q is known to be paused or held.
-// Like recipes.Queue.Stats, it needs no quorum, and works on members that cannot
-// list tenants.
+// Like recipes.Queue.Stats, it needs no quorum.
 func HasStoppedTenants(ctx context.Context, q *recipes.Queue[[]byte]) (bool, error) {
 	s, err := q.Session.Session(ctx)
 	if err != nil || q.Layout != recipes.Kazoo {
 		return false, err
 	}
 	page, err := s.QueueTenants(ctx, q.Path, zk.TenantQuery{Max: 1, Stopped: true})
-	if errors.Is(err, zk.ErrUnimplemented) || errors.Is(err, zk.ErrNoAuth) {
+	if errors.Is(err, zk.ErrNoAuth) {
 		return false, nil
 	}
 	return len(page) > 0, err

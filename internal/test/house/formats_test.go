@@ -15,8 +15,7 @@ import (
 )
 
 // This release never leads an ensemble in a format below state.OldestLiveFormat,
-// so only the replay of stored data has a reason to tell such formats apart. The
-// exception is FormatTenants, which a member may lack until its leader's first entry.
+// so only the replay of stored data has a reason to tell such formats apart.
 func TestOnlyTheStateKnowsOldFormats(t *testing.T) {
 	m := source(t)
 	isFormat := regexp.MustCompile(`(?i)format(\(\)|\.Load\(\))?$`).MatchString
@@ -34,7 +33,7 @@ func TestOnlyTheStateKnowsOldFormats(t *testing.T) {
 					// Backups in JSON and the store's files number their formats by themselves.
 					unrelated := f.dir == "internal/backup" || f.dir == "internal/raftstore"
 					if strings.Contains(strings.ToLower(name), "format") && isOld(value) && !hidden && !unrelated &&
-						name != "NewestFormat" && name != "OldestLiveFormat" && name != "FormatTenants" {
+						name != "NewestFormat" && name != "OldestLiveFormat" {
 						t.Errorf("%s: %s names an old format: make it an unexported constant of internal/state", m.at(n), name)
 					}
 				}

@@ -57,6 +57,24 @@ func readmeQueue(ctx context.Context, m *zk.Member, send func(context.Context, s
 	})
 }
 
+func readmeStop(m *zk.Member) error {
+	stopping, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	return m.Shutdown(stopping)
+}
+
+func TestReadmeStopHandsOverALock(t *testing.T) {
+	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		_, err := recipes.NewLock(c.Member(0), "/app/report").Acquire(ctx)
+		must(t, err)
+		must(t, readmeStop(c.Member(0)))
+		soon, cancel := context.WithTimeout(ctx, 3*time.Second) // well before the session would expire
+		defer cancel()
+		_, err = recipes.NewLock(c.Member(1), "/app/report").Acquire(soon)
+		must(t, err)
+	})
+}
+
 func TestReadmeWatchSeesACrash(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		a, err := c.Member(0).Session(ctx)

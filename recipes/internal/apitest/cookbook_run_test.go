@@ -151,40 +151,40 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"nextRun, setSchedule, workSchedules": runSchedules,
 
 	"oneAtATime": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		must(t, oneAtATime(ctx, m, func(ctx context.Context) error {
-			return unlessItRuns(ctx, other, func(context.Context) error { return errors.New("two at a time") })
+		must(t, oneAtATime(ctx, source(ctx, m), func(ctx context.Context) error {
+			return unlessItRuns(ctx, source(ctx, other), func(context.Context) error { return errors.New("two at a time") })
 		}))
 	},
 	"pauseNightly, runNightlyNow": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		running, stop := context.WithCancel(ctx)
 		defer stop()
 		done := started(1, func(int) error {
-			return nightly(running, m, nil, func(context.Context, time.Time) error { stop(); return nil })
+			return nightly(running, source(ctx, m), nil, func(context.Context, time.Time) error { stop(); return nil })
 		})
-		eventually(t, "the job cannot be paused", func() bool { return pauseNightly(ctx, other, true) == nil })
-		must(t, runNightlyNow(ctx, other))
+		eventually(t, "the job cannot be paused", func() bool { return pauseNightly(ctx, source(ctx, other), true) == nil })
+		must(t, runNightlyNow(ctx, source(ctx, other)))
 		wants(t, soon(t, "the job does not run", done), context.Canceled)
 	},
 	"whatWentWrong": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		none := func(context.Context) error { return nil }
-		must(t, oneAtATime(ctx, other, func(context.Context) error {
-			if got := whatWentWrong(ctx, m, none); got != "the lock was busy for a minute" {
+		must(t, oneAtATime(ctx, source(ctx, other), func(context.Context) error {
+			if got := whatWentWrong(ctx, source(ctx, m), none); got != "the lock was busy for a minute" {
 				t.Errorf("got %v, want a busy lock", got)
 			}
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			if got := whatWentWrong(some, m, none); got != "shutting down" {
+			if got := whatWentWrong(some, source(ctx, m), none); got != "shutting down" {
 				t.Errorf("got %v, want a shutdown", got)
 			}
 			return nil
 		}))
-		if got := whatWentWrong(ctx, m, none); got != "<nil>" {
+		if got := whatWentWrong(ctx, source(ctx, m), none); got != "<nil>" {
 			t.Errorf("got %v, want no errors", got)
 		}
-		cleansUpAfterPanic(t, m, func() { whatWentWrong(ctx, m, panics) })
+		cleansUpAfterPanic(t, m, func() { whatWentWrong(ctx, source(ctx, m), panics) })
 	},
 	"unlessItRuns": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		wants(t, unlessItRuns(ctx, m, func(context.Context) error { return errEnough }), errEnough)
+		wants(t, unlessItRuns(ctx, source(ctx, m), func(context.Context) error { return errEnough }), errEnough)
 	},
 	"afterACrash": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		s, err := other.NewSession(ctx, zk.SessionConfig{})
@@ -195,7 +195,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, s.Close())
 		must(t, m.WaitZxid(ctx, other.Applied()))
 		vacant := time.Now()
-		wants(t, afterACrash(ctx, m, func(context.Context) error {
+		wants(t, afterACrash(ctx, source(ctx, m), func(context.Context) error {
 			if waited := time.Since(vacant); waited < 30*time.Second {
 				t.Errorf("after %v, want 30s", waited)
 			}
@@ -219,9 +219,9 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, err)
 	},
 	"onceAnHour": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		wants(t, onceAnHour(ctx, m, func(context.Context) error { return errEnough }), errEnough)
-		must(t, onceAnHour(ctx, other, func(context.Context) error { return errors.New("twice an hour") }))
-		must(t, onceAnHour(ctx, m, func(context.Context) error { return errors.New("twice on one instance") }))
+		wants(t, onceAnHour(ctx, source(ctx, m), func(context.Context) error { return errEnough }), errEnough)
+		must(t, onceAnHour(ctx, source(ctx, other), func(context.Context) error { return errors.New("twice an hour") }))
+		must(t, onceAnHour(ctx, source(ctx, m), func(context.Context) error { return errors.New("twice on one instance") }))
 	},
 	"effectsInTheTree": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)
@@ -250,12 +250,12 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, err)
 		revoked := h.Revoked()
 		must(t, other.WaitZxid(ctx, m.Applied()))
-		must(t, askForIt(ctx, other))
+		must(t, askForIt(ctx, source(ctx, other)))
 		soon(t, "the holder is not asked", revoked)
 		must(t, h.Release(ctx))
 	},
 	"readersAndWriters": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		must(t, readersAndWriters(ctx, m, func() error {
+		must(t, readersAndWriters(ctx, source(ctx, m), func() error {
 			_, err := recipes.NewRWLock(other, "/app/catalogue").TryRLock(ctx)
 			wants(t, err, recipes.ErrNotAcquired)
 			return nil
@@ -265,17 +265,17 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			return h.Release(ctx)
 		}))
 		cleansUpAfterPanic(t, m, func() {
-			readersAndWriters(ctx, m, func() error { return nil }, func() error { return panics(ctx) })
+			readersAndWriters(ctx, source(ctx, m), func() error { return nil }, func() error { return panics(ctx) })
 		})
 	},
 	"severalLocks": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/balance", "")
-		must(t, severalLocks(ctx, m, zk.OpSet("/balance", []byte("5"), zk.AnyVersion)))
+		must(t, severalLocks(ctx, source(ctx, m), zk.OpSet("/balance", []byte("5"), zk.AnyVersion)))
 		holds(t, ctx, s, "/balance", "5")
 	},
 	"lockByName": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		files := recipes.NewKeyedLock(other, "/app/files")
-		must(t, lockByName(ctx, m, "a/b", func() error {
+		must(t, lockByName(ctx, source(ctx, m), "a/b", func() error {
 			wantTryLock(t, ctx, files, "a/b", false)
 			return nil
 		}))
@@ -286,13 +286,13 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, err)
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		wants(t, atMostThree(short, m, nil), context.DeadlineExceeded)
+		wants(t, atMostThree(short, source(ctx, m), nil), context.DeadlineExceeded)
 		must(t, three.Release(ctx))
-		wants(t, atMostThree(ctx, m, func(context.Context) error { return errEnough }), errEnough)
+		wants(t, atMostThree(ctx, source(ctx, m), func(context.Context) error { return errEnough }), errEnough)
 	},
 	"sharedLimit": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		must(t, (&recipes.Semaphore{Session: m, Path: "/app/workers", SharedLimit: true}).SetLimit(ctx, 8))
-		must(t, sharedLimit(ctx, m, func(ctx context.Context, h *recipes.Held) error {
+		must(t, sharedLimit(ctx, source(ctx, m), func(ctx context.Context, h *recipes.Held) error {
 			holds(t, ctx, h.Session(), "/app/workers", "8")
 			return nil
 		}))
@@ -302,12 +302,12 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
 		addrs := make(chan string, 10)
-		ended := started(1, func(int) error { return whoLeads(watching, other, func(addr string) { addrs <- addr }) })
+		ended := started(1, func(int) error { return whoLeads(watching, source(ctx, other), func(addr string) { addrs <- addr }) })
 		if addr := soon(t, "it sees nothing", addrs); addr != "" {
 			t.Errorf("%q leads, want nobody", addr)
 		}
 		refuseReadsBriefly(t, ctx, s, "/app/scheduler", ended)
-		wants(t, oneLeads(ctx, m, func(context.Context, *recipes.Leadership) error {
+		wants(t, oneLeads(ctx, source(ctx, m), func(context.Context, *recipes.Leadership) error {
 			eventually(t, "it does not see the leader", func() bool { return len(addrs) > 0 && <-addrs == "10.0.0.1:8080" })
 			return errEnough
 		}), errEnough)
@@ -322,7 +322,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		first, second := make(chan error, 1), make(chan error, 1)
 		var rounds []int // of the second one
 		go func() {
-			first <- leadsAlone(some, m, func(ctx context.Context, round int) error {
+			first <- leadsAlone(some, source(ctx, m), func(ctx context.Context, round int) error {
 				if round == 2 { // it notices nothing, and continues when another has led for long
 					close(paused)
 					<-late
@@ -332,12 +332,12 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			})
 		}()
 		soon(t, "nobody leads", paused)
-		mine, err := m.Session(ctx)
+		mine, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		working, sigterm := context.WithCancel(ctx)
 		defer sigterm()
 		go func() {
-			second <- leadsAlone(working, other, func(ctx context.Context, round int) error {
+			second <- leadsAlone(working, source(ctx, other), func(ctx context.Context, round int) error {
 				rounds = append(rounds, round)
 				if round == 5 {
 					sigterm()
@@ -368,7 +368,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"followSubtree": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		given(t, ctx, m, "/app/routes/a", "1")
 		var seen []string
-		wants(t, followSubtree(ctx, m, func(c recipes.Change) error {
+		wants(t, followSubtree(ctx, source(ctx, m), func(c recipes.Change) error {
 			seen = append(seen, c.Path)
 			if len(seen) == 2 {
 				return errEnough
@@ -401,7 +401,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			_, err := s.Txn(ctx, step.ops...)
 			must(t, err)
 			following, stop := context.WithCancel(ctx)
-			err = mirrorTree(following, m, cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
+			err = mirrorTree(following, source(ctx, m), cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
 			if !recipes.Ended(following, err) || !maps.Equal(mirror, step.want) {
 				t.Errorf("%v, the mirror is %q; want an end with the context, and %q", err, mirror, step.want)
 			}
@@ -414,16 +414,16 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		var size atomic.Int64
 		size.Store(-1)
 		ended := started(1, func(int) error {
-			return whoIsThere(watching, other, func(members []recipes.Member) { size.Store(int64(len(members))) })
+			return whoIsThere(watching, source(ctx, other), func(members []recipes.Member) { size.Store(int64(len(members))) })
 		})
 		sees := func(n int64) {
 			eventually(t, fmt.Sprint("it does not see ", n, " members"), func() bool { return size.Load() == n })
 		}
 		sees(0)
 		refuseReadsBriefly(t, ctx, s, "/app/workers", ended)
-		must(t, beThere(ctx, m, func(context.Context) error { sees(1); return nil }))
+		must(t, beThere(ctx, source(ctx, m), func(context.Context) error { sees(1); return nil }))
 		sees(0)
-		cleansUpAfterPanic(t, m, func() { beThere(ctx, m, panics) })
+		cleansUpAfterPanic(t, m, func() { beThere(ctx, source(ctx, m), panics) })
 		stop()
 		wants(t, soon(t, "it does not stop", ended), context.Canceled)
 	},
@@ -436,7 +436,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 				t.Error(err)
 			}
 		})
-		wants(t, onceAllHaveStarted(ctx, other, func(members []recipes.Member) error {
+		wants(t, onceAllHaveStarted(ctx, source(ctx, other), func(members []recipes.Member) error {
 			if len(members) != 2 {
 				t.Errorf("%d members, want 2", len(members))
 			}
@@ -455,19 +455,19 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 				t.Errorf("got %q, %v, want ready", data, err)
 			}
 		}()
-		must(t, keepItThere(ctx, m, states))
+		must(t, keepItThere(ctx, source(ctx, m), states))
 		if _, ok, err := s.Exists(ctx, "/app/status/host-1"); ok || err != nil {
 			t.Errorf("it is still there: %v, %v", ok, err)
 		}
 		huge := make(chan []byte, 1)
 		huge <- make([]byte, 2<<20)
-		wants(t, keepItThere(ctx, m, huge), zk.ErrTooLarge)
+		wants(t, keepItThere(ctx, source(ctx, m), huge), zk.ErrTooLarge)
 		if _, ok, err := s.Exists(ctx, "/app/status/host-1"); ok || err != nil {
 			t.Errorf("it is still there after an error: %v, %v", ok, err)
 		}
 	},
 	"outliveRestarts": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		must(t, outliveRestarts(ctx, m))
+		must(t, outliveRestarts(ctx, source(ctx, m)))
 		s, err := m.Session(ctx)
 		must(t, err)
 		time.Sleep(9 * time.Minute)
@@ -476,12 +476,14 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"shareItems": func(t *testing.T, ctx context.Context, m, _ *zk.Member) { shares(t, ctx, m, 4, shareItems) },
 	"produce, consume, redrive, resultsOnce": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/app/result", "")
-		must(t, produce(ctx, m))
-		must(t, produce(ctx, m)) // a duplicate
+		must(t, produce(ctx, source(ctx, m)))
+		must(t, produce(ctx, source(ctx, m))) // a duplicate
 		working, stop := context.WithCancel(ctx)
 		defer stop()
 		stopped := make(chan error, 1)
-		go func() { stopped <- consume(working, m, func(context.Context, string) error { return errEnough }) }()
+		go func() {
+			stopped <- consume(working, source(ctx, m), func(context.Context, string) error { return errEnough })
+		}()
 		for _, err := range s.WatchChildren(ctx, "/app/dead/entries") {
 			must(t, err)
 			if n, _ := recipes.NewQueue[string](m, "/app/dead").Len(ctx); n > 0 {
@@ -492,7 +494,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		wants(t, <-stopped, context.Canceled)
 
 		var dead []string
-		must(t, redrive(ctx, m, func(_ string, attempts int, why string) {
+		must(t, redrive(ctx, source(ctx, m), func(_ string, attempts int, why string) {
 			dead = append(dead, fmt.Sprint(attempts, " ", why))
 		}))
 		if want := []string{"5 " + errEnough.Error()}; !slices.Equal(dead, want) {
@@ -501,7 +503,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 
 		working, stop = context.WithCancel(ctx)
 		defer stop()
-		wants(t, resultsOnce(working, m, func(job string) ([]byte, error) {
+		wants(t, resultsOnce(working, source(ctx, m), func(job string) ([]byte, error) {
 			stop()
 			return []byte(job), nil
 		}), context.Canceled)
@@ -511,11 +513,11 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"produceBatch, consumeQuickly": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		must(t, produceBatch(ctx, m, strings.Split("abcdefghijklmnopqrst", "")))
-		wants(t, produceBatch(ctx, m, []string{"z", "a"}), zk.ErrNodeExists)
+		must(t, produceBatch(ctx, source(ctx, m), strings.Split("abcdefghijklmnopqrst", "")))
+		wants(t, produceBatch(ctx, source(ctx, m), []string{"z", "a"}), zk.ErrNodeExists)
 		var runs atomic.Int32
 		workUntil(t, ctx, recipes.NewQueue[string](m, "/app/jobs"), 0, func(ctx context.Context) error {
-			return consumeQuickly(ctx, m, func(context.Context, string) error {
+			return consumeQuickly(ctx, source(ctx, m), func(context.Context, string) error {
 				runs.Add(1)
 				return nil
 			})
@@ -525,10 +527,10 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"snooze": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		must(t, produce(ctx, m))
+		must(t, produce(ctx, source(ctx, m)))
 		var runs atomic.Int32
 		workUntil(t, ctx, recipes.NewQueue[string](m, "/app/jobs"), 0, func(ctx context.Context) error {
-			return snooze(ctx, m, func(context.Context, string) (time.Duration, error) {
+			return snooze(ctx, source(ctx, m), func(context.Context, string) (time.Duration, error) {
 				return time.Duration(3-runs.Add(1)) * time.Second, nil
 			})
 		})
@@ -542,7 +544,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		var sent atomic.Int32
 		for range 2 { // the old instance and the new one
 			running, stop := context.WithTimeout(ctx, 5*time.Second)
-			wants(t, payOnce(running, m, func(ctx context.Context, payment string) error {
+			wants(t, payOnce(running, source(ctx, m), func(ctx context.Context, payment string) error {
 				sent.Add(1)
 				switch payment {
 				case "refused":
@@ -570,7 +572,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		ran := make(chan string, 2)
 		working, stop := context.WithCancel(ctx)
 		done := started(1, func(int) error {
-			return workKinds(working, m,
+			return workKinds(working, source(ctx, m),
 				func(_ context.Context, mail Mail) error { ran <- "mail " + mail.To; return nil },
 				func(_ context.Context, name string) error { ran <- "resize " + name; return nil })
 		})
@@ -592,8 +594,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"replaceJob": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		must(t, replaceJob(ctx, m, "in an hour", time.Now().Add(time.Hour)))
-		must(t, replaceJob(ctx, other, "a minute ago", time.Now().Add(-time.Minute)))
+		must(t, replaceJob(ctx, source(ctx, m), "in an hour", time.Now().Add(time.Hour)))
+		must(t, replaceJob(ctx, source(ctx, other), "a minute ago", time.Now().Add(-time.Minute)))
 		got := listJobs(t, ctx, recipes.NewQueue[string](other, "/app/reminders"))
 		if len(got) != 1 || got[0].Value != "a minute ago" || got[0].Status != recipes.JobWaiting {
 			t.Errorf("got %+v, want only the second job, and that due", got)
@@ -606,7 +608,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		running, stop := context.WithTimeout(ctx, 90*time.Second)
 		defer stop()
 		polls := make(chan string, 10)
-		wants(t, successor(running, m, func(_ context.Context, feed string) error {
+		wants(t, successor(running, source(ctx, m), func(_ context.Context, feed string) error {
 			polls <- feed
 			return nil
 		}), context.DeadlineExceeded)
@@ -616,7 +618,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	},
 	"alsoAtStart": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		running, stop := context.WithCancel(ctx)
-		done := started(2, func(i int) error { return alsoAtStart(running, []*zk.Member{m, other}[i]) })
+		done := started(2, func(i int) error { return alsoAtStart(running, source(ctx, []*zk.Member{m, other}[i])) })
 		queue := recipes.NewQueue[string](m, "/app/jobs")
 		for runs := 1; runs <= 3; runs++ {
 			time.Sleep(5 * time.Second)
@@ -628,7 +630,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			switch runs {
 			case 1: // a start just after a run is not dropped
 				brief, cancel := context.WithTimeout(ctx, time.Second)
-				wants(t, alsoAtStart(brief, m), context.DeadlineExceeded)
+				wants(t, alsoAtStart(brief, source(ctx, m)), context.DeadlineExceeded)
 				cancel()
 			case 2:
 				must(t, ctx.Value(clusterKey{}).(*zktest.Cluster).Advance(ctx, time.Hour))
@@ -641,9 +643,9 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"followJob, limitQueue": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		must(t, limitQueue(ctx, m))
+		must(t, limitQueue(ctx, source(ctx, m)))
 		var shown recipes.JobStatus
-		must(t, followJob(ctx, other, func(status recipes.JobStatus, _ string, _ []byte) { shown = status }))
+		must(t, followJob(ctx, source(ctx, other), func(status recipes.JobStatus, _ string, _ []byte) { shown = status }))
 		jobs := recipes.NewQueue[string](m, "/app/jobs")
 		if job, err := jobs.Job(ctx, "export-42"); shown != recipes.JobWaiting || job.Status != recipes.JobCanceled {
 			t.Errorf("%s, and then %+v, %v, want %s and then %s", shown, job, err, recipes.JobWaiting, recipes.JobCanceled)
@@ -653,7 +655,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"thumbnails": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		must(t, thumbnails(ctx, m, []byte("\xff")))
+		must(t, thumbnails(ctx, source(ctx, m), []byte("\xff")))
 		got, err := (&recipes.Queue[[]byte]{Session: m, Path: "/app/thumbnails", Codec: recipes.Raw{}}).Take(ctx)
 		must(t, err)
 		if string(got) != "\xff" {
@@ -661,7 +663,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"liveConfig, changeConfiguration": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		workers, err := liveConfig(ctx, m)
+		workers, err := liveConfig(ctx, source(ctx, m))
 		must(t, err)
 		s := given(t, ctx, m, "/app/config", `{"Workers":6}`)
 		next := recipes.NewValue[config](other, "/app/config")
@@ -675,12 +677,12 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		same(t, "workers after an invalid value", []int{workers()}, 7)
 	},
 	"soOften": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		wants(t, soOften(ctx, m, func(context.Context) error { return errEnough }), errEnough)
+		wants(t, soOften(ctx, source(ctx, m), func(context.Context) error { return errEnough }), errEnough)
 	},
 	"tooManyRequests": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		get := func(plan string, per time.Duration) string {
 			w, ok := httptest.NewRecorder(), http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
-			tooManyRequests(w, httptest.NewRequestWithContext(ctx, "GET", "/", nil), m, plan, "ann", 1, per, ok)
+			tooManyRequests(w, httptest.NewRequestWithContext(ctx, "GET", "/", nil), source(ctx, m), plan, "ann", 1, per, ok)
 			return fmt.Sprint(w.Code, " ", w.Header().Get("Retry-After"))
 		}
 		got := []string{get("free", 24*time.Hour), get("paid", 5*time.Second)}
@@ -693,7 +695,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"treeOfOurOwn": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		must(t, treeOfOurOwn(ctx, m))
+		must(t, treeOfOurOwn(ctx, source(ctx, m)))
 		s, err := m.Session(ctx)
 		must(t, err)
 		holds(t, ctx, s, "/billing/state", "open")
@@ -702,19 +704,19 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		s, err := m.Session(ctx)
 		must(t, err)
 		must(t, s.Listener().AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("app:secret")}))
-		must(t, closedTree(ctx, m, []byte("key")))
+		must(t, closedTree(ctx, m, []byte("key"))) // only the member has the identity
 		holds(t, ctx, s, "/app/secrets/signing-key", "key")
 		_, _, err = session(t, ctx, m).Get(ctx, "/app/secrets/signing-key")
 		wants(t, err, zk.ErrNoAuth)
 	},
 	"goesOn": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		wants(t, goesOn(ctx, m, func(context.Context) error { return errEnough }), errEnough)
+		wants(t, goesOn(ctx, source(ctx, m), func(context.Context) error { return errEnough }), errEnough)
 	},
 	"boundedQueue": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		images := recipes.NewQueue[[]byte](other, "/app/images")
 		must(t, images.PutAll(ctx, make([][]byte, 99)...))
-		must(t, boundedQueue(ctx, m, []byte("cat")))
-		must(t, boundedQueue(ctx, m, []byte("dog"))) // ten seconds later
+		must(t, boundedQueue(ctx, source(ctx, m), []byte("cat")))
+		must(t, boundedQueue(ctx, source(ctx, m), []byte("dog"))) // ten seconds later
 		must(t, other.WaitZxid(ctx, m.Applied()))
 		if n, err := images.Len(ctx); n != 100 || err != nil {
 			t.Errorf("%d items, %v, want 100", n, err)
@@ -726,7 +728,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		working, stop := context.WithCancel(ctx)
 		defer stop()
 		var seen []string
-		wants(t, atMostOnce(working, m, func(text string) {
+		wants(t, atMostOnce(working, source(ctx, m), func(text string) {
 			seen = append(seen, text)
 			if len(seen) == 2 {
 				stop()
@@ -737,15 +739,15 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"shardedQueue": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		wants(t, shardedQueue(ctx, m, func(string) error { return errEnough }), errEnough)
+		wants(t, shardedQueue(ctx, source(ctx, m), func(string) error { return errEnough }), errEnough)
 		must(t, other.WaitZxid(ctx, m.Applied()))
-		must(t, shardedQueue(ctx, other, func(job string) error { // the same, and one is left
+		must(t, shardedQueue(ctx, source(ctx, other), func(job string) error { // the same, and one is left
 			if job != "resize cat.jpg" {
 				t.Errorf("it is to %s, want resize cat.jpg", job)
 			}
 			return nil
 		}))
-		cleansUpAfterPanic(t, m, func() { shardedQueue(ctx, m, func(string) error { return panics(ctx) }) })
+		cleansUpAfterPanic(t, m, func() { shardedQueue(ctx, source(ctx, m), func(string) error { return panics(ctx) }) })
 	},
 	"together": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		var there atomic.Int32
@@ -753,7 +755,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		for _, m := range []*zk.Member{m, other, m} {
 			there.Add(1)
 			all.Go(func() {
-				if err := together(ctx, m, "1", func(context.Context) error {
+				if err := together(ctx, source(ctx, m), "1", func(context.Context) error {
 					if there.Load() != 3 {
 						t.Error("began before all were there")
 					}
@@ -767,7 +769,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	},
 	"duringMaintenance": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		passed := make(chan error, 1)
-		must(t, duringMaintenance(ctx, m, func(context.Context) error {
+		must(t, duringMaintenance(ctx, source(ctx, m), func(context.Context) error {
 			go func() { passed <- recipes.NewBarrier(other, "/app/maintenance").Wait(ctx) }()
 			time.Sleep(time.Minute)
 			select {
@@ -783,7 +785,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		var all sync.WaitGroup
 		for _, m := range []*zk.Member{m, other, m} {
 			all.Go(func() {
-				if err := whenAllAreReady(ctx, m, "1"); err != nil {
+				if err := whenAllAreReady(ctx, source(ctx, m), "1"); err != nil {
 					t.Error(err)
 				}
 			})
@@ -793,7 +795,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"giveOutNumbers": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		given := map[int64]bool{}
 		for _, m := range []*zk.Member{m, other} {
-			must(t, giveOutNumbers(ctx, m, func(id int64) error { given[id] = true; return nil }))
+			must(t, giveOutNumbers(ctx, source(ctx, m), func(id int64) error { given[id] = true; return nil }))
 		}
 		if len(given) != 2000 {
 			t.Errorf("%d numbers, want 2000", len(given))
@@ -802,9 +804,9 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"offerService, useService": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		serving, stop := context.WithCancel(ctx)
 		gone := make(chan error, 1)
-		go func() { gone <- offerService(serving, m) }()
+		go func() { gone <- offerService(serving, source(ctx, m)) }()
 		eventually(t, "the service is not found", func() bool {
-			return useService(ctx, other, func(addr string) error {
+			return useService(ctx, source(ctx, other), func(addr string) error {
 				if addr != "10.0.0.7:9000" {
 					t.Errorf("it is at %s, want 10.0.0.7:9000", addr)
 				}
@@ -814,7 +816,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		stop()
 		must(t, soon(t, "the service does not go", gone))
 		must(t, other.WaitZxid(ctx, m.Applied()))
-		wants(t, useService(ctx, other, nil), recipes.ErrNoInstance)
+		wants(t, useService(ctx, source(ctx, other), nil), recipes.ErrNoInstance)
 	},
 	"useOptionalService": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		services := recipes.NewRegistry[struct{}](m, "/services")
@@ -844,15 +846,15 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	},
 	"severalZnodes": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/app/current", "1")
-		wants(t, severalZnodes(ctx, m), zk.ErrNoNode)
+		wants(t, severalZnodes(ctx, source(ctx, m)), zk.ErrNoNode)
 		given(t, ctx, m, "/app/next", "2")
-		must(t, severalZnodes(ctx, m))
+		must(t, severalZnodes(ctx, source(ctx, m)))
 		holds(t, ctx, s, "/app/current", "2")
 	},
 	"askAllSites, takePart": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		taken := make(chan error, 1)
 		go func() {
-			taken <- takePart(ctx, other, func(request []byte) bool { return string(request) == "5 from a to b" }, func(id string, commit bool) error {
+			taken <- takePart(ctx, source(ctx, other), func(request []byte) bool { return string(request) == "5 from a to b" }, func(id string, commit bool) error {
 				if id != "transfer-17" || !commit {
 					t.Errorf("%s is committed: %v, want transfer-17 and true", id, commit)
 				}
@@ -869,16 +871,16 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 				return
 			}
 		}()
-		if committed, err := askAllSites(ctx, m); !committed || err != nil {
+		if committed, err := askAllSites(ctx, source(ctx, m)); !committed || err != nil {
 			t.Errorf("committed: %v, %v, want true and no error", committed, err)
 		}
 		wants(t, soon(t, "nobody takes part", taken), errEnough)
 
 		// Both restart, and this time the site cannot prepare.
-		if committed, err := askAllSites(ctx, m); !committed || err != nil {
+		if committed, err := askAllSites(ctx, source(ctx, m)); !committed || err != nil {
 			t.Errorf("committed after a restart: %v, %v, want true and no error", committed, err)
 		}
-		wants(t, takePart(ctx, other, func([]byte) bool { return false }, func(_ string, commit bool) error {
+		wants(t, takePart(ctx, source(ctx, other), func([]byte) bool { return false }, func(_ string, commit bool) error {
 			if !commit {
 				t.Error("got an abort after a restart, want the commit")
 			}
@@ -891,7 +893,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		finished, err := transfers.Find(ctx, "transfer-17")
 		must(t, err)
 		propose(t, ctx, transfers, "transfer-18", "site-a")
-		wants(t, takePart(ctx, other, func([]byte) bool {
+		wants(t, takePart(ctx, source(ctx, other), func([]byte) bool {
 			must(t, finished.Forget(ctx))
 			return true
 		}, func(id string, commit bool) error {
@@ -902,8 +904,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}), errEnough)
 	},
 	"migrateOnce": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		must(t, migrateOnce(ctx, m))
-		must(t, migrateOnce(ctx, other))
+		must(t, migrateOnce(ctx, source(ctx, m)))
+		must(t, migrateOnce(ctx, source(ctx, other)))
 		s, err := other.Session(ctx)
 		must(t, err)
 		holds(t, ctx, s, "/app/users/limit", "10")
@@ -911,7 +913,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			makes("users", zk.OpCreate("/app/users", nil, zk.Persistent|zk.Parents)),
 			makes("limit of users", zk.OpCreate("/app/users/limit", []byte("10"), zk.Persistent)),
 			makes("of the next release")))
-		must(t, migrateOnce(ctx, m))
+		must(t, migrateOnce(ctx, source(ctx, m)))
 	},
 	"loadAndSave, pinShard": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		p := recipes.NewPartitioner(m, "/s", "a", []string{"shard-0"})
@@ -955,7 +957,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"typedZnodes": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		given(t, ctx, m, "/tenants/zoo/plan", "paid")
 		var plans []string
-		wants(t, typedZnodes(ctx, m, func(path, plan string) error {
+		wants(t, typedZnodes(ctx, source(ctx, m), func(path, plan string) error {
 			plans = append(plans, path+" "+plan)
 			return errEnough
 		}), errEnough)
@@ -981,15 +983,15 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}))
 	},
 	"fromInterProcessMutex": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		wants(t, fromInterProcessMutex(ctx, m, func(ctx context.Context) error {
-			must(t, fromInterProcessMutex(ctx, other, nil)) // ten seconds later
+		wants(t, fromInterProcessMutex(ctx, source(ctx, m), func(ctx context.Context) error {
+			must(t, fromInterProcessMutex(ctx, source(ctx, other), nil)) // ten seconds later
 			return errEnough
 		}), errEnough)
 	},
 	"fromKazooPartitioner": func(t *testing.T, ctx context.Context, m, _ *zk.Member) { shares(t, ctx, m, 3, fromKazooPartitioner) },
 	"fromEtcdElection": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/state", "")
-		wants(t, fromEtcdElection(ctx, m, func(context.Context) error { return errEnough }), errEnough)
+		wants(t, fromEtcdElection(ctx, source(ctx, m), func(context.Context) error { return errEnough }), errEnough)
 		holds(t, ctx, s, "/state", "led")
 	},
 }
@@ -1074,7 +1076,7 @@ func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	defer stop()
 	stopped := make(chan error, 1)
 	go func() {
-		stopped <- nightly(running, c.Member(0), zone, func(_ context.Context, due time.Time) error {
+		stopped <- nightly(running, source(ctx, c.Member(0)), zone, func(_ context.Context, due time.Time) error {
 			stop()
 			if due.UTC().Format("15:04") != "01:30" {
 				t.Errorf("the tick is %v, want 01:30 UTC", due)
@@ -1090,7 +1092,8 @@ func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	wants(t, <-stopped, context.Canceled)
 }
 
-// Every snippet does what its guide says.
+// Every snippet does what its guide says. The guides also promise that on a
+// client, which -recipes.clients checks.
 func TestCookbookSnippetsRun(t *testing.T) {
 	run := []string{"nightly", "atTheRate"} // TestJobsDrainAtTheRatesPace runs the latter
 	t.Run("nightly", func(t *testing.T) { bubble(t, 1, zktest.Config{}, runNightly) })

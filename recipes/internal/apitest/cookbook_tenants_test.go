@@ -44,7 +44,7 @@ func (d *deliveries) of(customer string) []time.Time {
 func enqueueEvents(t *testing.T, ctx context.Context, m *zk.Member, customer string, n int) {
 	t.Helper()
 	for range n {
-		must(t, enqueueForTenant(ctx, m, customer, "event"))
+		must(t, enqueueForTenant(ctx, source(ctx, m), customer, "event"))
 	}
 }
 
@@ -61,7 +61,7 @@ func deliverSlowly(t *testing.T, ctx context.Context, m *zk.Member) *deliveries 
 	t.Helper()
 	d := &deliveries{}
 	workFor(t, ctx, 5*time.Second, func(ctx context.Context) error {
-		return workForTenants(ctx, m, func(_ context.Context, customer, _ string) error {
+		return workForTenants(ctx, source(ctx, m), func(_ context.Context, customer, _ string) error {
 			d.add(customer, time.Now())
 			time.Sleep(6 * time.Second)
 			return nil
@@ -80,7 +80,7 @@ func runTurns(t *testing.T, ctx context.Context, m, other *zk.Member) {
 }
 
 func runTenantLimits(t *testing.T, ctx context.Context, m, other *zk.Member) {
-	must(t, limitTenants(ctx, other))
+	must(t, limitTenants(ctx, source(ctx, other)))
 	enqueueEvents(t, ctx, other, "acme", 12)
 	enqueueEvents(t, ctx, other, "other", 12)
 	d := deliverSlowly(t, ctx, m)
@@ -103,9 +103,9 @@ func runSteerTenants(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		must(t, err)
 		must(t, job.Nack(ctx, time.Hour))
 	}
-	must(t, retryTenant(ctx, other, "zoo"))
+	must(t, retryTenant(ctx, source(ctx, other), "zoo"))
 	var out strings.Builder
-	must(t, largestTenants(ctx, m, &out))
+	must(t, largestTenants(ctx, source(ctx, m), &out))
 	if want := "zoo 3 0 false\nacme 1 0 false\n"; out.String() != want {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
@@ -118,11 +118,12 @@ func runSteerTenants(t *testing.T, ctx context.Context, m, other *zk.Member) {
 
 func runObeyTenant(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	enqueueEvents(t, ctx, other, "busy", 1)
+	enqueueEvents(t, ctx, other, "", 1) // from before the service had tenants
 	var d deliveries
 	workFor(t, ctx, 30*time.Second, func(running context.Context) error {
 		done := started(1, func(int) error {
-			return obeyTenant(running, m, func(_ context.Context, customer, _ string) (time.Duration, error) {
-				if d.add(customer, time.Now()) == 1 && customer == "busy" {
+			return obeyTenant(running, source(ctx, m), func(_ context.Context, customer, _ string) (time.Duration, error) {
+				if d.add(customer, time.Now()) == 1 && customer != "calm" {
 					return 20 * time.Second, nil
 				}
 				return 0, nil
@@ -137,6 +138,9 @@ func runObeyTenant(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	if len(busy) != 3 || len(calm) != 1 || busy[1].Sub(busy[0]) < 20*time.Second || !calm[0].Before(busy[1]) {
 		t.Errorf("got calls at %v and %v, want two more of the held tenant after 20 s, and the other's before them", busy, calm)
 	}
+	if none := d.of(""); len(none) != 2 || none[1].Sub(none[0]) < 20*time.Second {
+		t.Errorf("got calls at %v for the job without a tenant, want a second one after 20 s", none)
+	}
 }
 
 func runPaceTenants(t *testing.T, ctx context.Context, m, other *zk.Member) {
@@ -147,7 +151,7 @@ func runPaceTenants(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	enqueueEvents(t, ctx, other, "", 3) // from before the service had tenants
 	var d deliveries
 	workFor(t, ctx, 2*time.Second, func(ctx context.Context) error {
-		return paceTenants(ctx, m, func(_ context.Context, customer, _ string) error {
+		return paceTenants(ctx, source(ctx, m), func(_ context.Context, customer, _ string) error {
 			d.add(customer, time.Now())
 			return nil
 		})
@@ -164,14 +168,14 @@ func runPaceTenants(t *testing.T, ctx context.Context, m, other *zk.Member) {
 
 func runDeleteTenant(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
-	must(t, limitTenants(ctx, m))
+	must(t, limitTenants(ctx, source(ctx, m)))
 	enqueueEvents(t, ctx, m, "acme", 3)
 	enqueueEvents(t, ctx, m, "other", 1)
 	_, err := dead.Enqueue(ctx, "event", recipes.EnqueueOptions{Tenant: "acme"})
 	must(t, err)
 	must(t, hooks.Tenant("acme").Hold(ctx, time.Hour))
 	for range 2 {
-		must(t, deleteTenant(ctx, other, "acme"))
+		must(t, deleteTenant(ctx, source(ctx, other), "acme"))
 	}
 	if got, err := hooks.Tenant("acme").Stats(ctx); got != (recipes.TenantStats{Limit: 4}) || err != nil {
 		t.Errorf("got %+v, %v, want only the queue's limit", got, err)
@@ -189,16 +193,16 @@ func runSchedules(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	tokyo, err := time.LoadLocation(zone)
 	must(t, err)
 	first := time.Now().In(tokyo).Add(2 * time.Minute).Truncate(time.Minute)
-	must(t, setSchedule(ctx, other, "acme", first.Hour(), first.Minute()-1, zone))
+	must(t, setSchedule(ctx, source(ctx, other), "acme", first.Hour(), first.Minute()-1, zone))
 	for _, customer := range []string{"acme", "gone"} {
-		must(t, setSchedule(ctx, other, customer, first.Hour(), first.Minute(), zone))
+		must(t, setSchedule(ctx, source(ctx, other), customer, first.Hour(), first.Minute(), zone))
 	}
 	reports := recipes.NewQueue[Report](m, "/app/reports")
 	var d deliveries
 	workFor(t, ctx, 3*time.Minute, func(running context.Context) error {
-		return workSchedules(running, m, func(_ context.Context, customer string, due time.Time) error {
+		return workSchedules(running, source(ctx, m), func(_ context.Context, customer string, due time.Time) error {
 			d.add(customer, due)
-			wants(t, setSchedule(ctx, other, customer, 0, 0, zone), recipes.ErrNotAcquired)
+			wants(t, setSchedule(ctx, source(ctx, other), customer, 0, 0, zone), recipes.ErrNotAcquired)
 			if customer == "gone" {
 				_, err := reports.Cancel(ctx, "report/gone")
 				return err

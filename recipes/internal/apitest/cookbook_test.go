@@ -24,20 +24,20 @@ import (
 // Each Go block of the pages in cookbookDocs is the body of a function of this
 // file, and TestCookbookSnippetsRun runs them all.
 
-func oneAtATime(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
+func oneAtATime(ctx context.Context, m zk.SessionSource, report func(context.Context) error) error {
 	return recipes.NewLock(m, "/app/report").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 		return report(ctx) // ctx is canceled if the lock is lost
 	})
 }
 
-func goesOn(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
+func goesOn(ctx context.Context, m zk.SessionSource, report func(context.Context) error) error {
 	lock := recipes.NewLock(m, "/app/report")
 	return recipes.Again(ctx, func(ctx context.Context) error {
 		return lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error { return report(ctx) })
 	})
 }
 
-func whatWentWrong(ctx context.Context, m *zk.Member, report func(context.Context) error) string {
+func whatWentWrong(ctx context.Context, m zk.SessionSource, report func(context.Context) error) string {
 	waiting, stopWaiting := context.WithTimeout(ctx, time.Minute)
 	defer stopWaiting()
 	h, err := recipes.NewLock(m, "/app/report").Acquire(waiting)
@@ -57,7 +57,7 @@ func whatWentWrong(ctx context.Context, m *zk.Member, report func(context.Contex
 	return fmt.Sprint(report(held))
 }
 
-func unlessItRuns(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
+func unlessItRuns(ctx context.Context, m zk.SessionSource, report func(context.Context) error) error {
 	h, err := recipes.NewLock(m, "/app/report").TryAcquire(ctx)
 	if errors.Is(err, recipes.ErrNotAcquired) {
 		return nil // it is running elsewhere
@@ -70,7 +70,7 @@ func unlessItRuns(ctx context.Context, m *zk.Member, report func(context.Context
 	return report(held)
 }
 
-func afterACrash(ctx context.Context, m *zk.Member, print func(context.Context) error) error {
+func afterACrash(ctx context.Context, m zk.SessionSource, print func(context.Context) error) error {
 	printer := recipes.NewLock(m, "/app/printer")
 	printer.Grace = 30 * time.Second // only after a crash, not after a release
 	return printer.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
@@ -88,7 +88,7 @@ func beyondTheCaller(ctx context.Context, h *recipes.Held, upload func(context.C
 	return done
 }
 
-func onceAnHour(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
+func onceAnHour(ctx context.Context, m zk.SessionSource, report func(context.Context) error) error {
 	_, err := recipes.NewTimedLease(m, "/app/hourly", rand.Text(), 55*time.Minute).Try(ctx)
 	if errors.Is(err, recipes.ErrNotAcquired) {
 		return nil // it was done within the last 55 minutes
@@ -98,7 +98,7 @@ func onceAnHour(ctx context.Context, m *zk.Member, report func(context.Context) 
 	return report(ctx) // not released: the lease keeps later attempts out
 }
 
-func nightly(ctx context.Context, m *zk.Member, zone *time.Location, report func(context.Context, time.Time) error) error {
+func nightly(ctx context.Context, m zk.SessionSource, zone *time.Location, report func(context.Context, time.Time) error) error {
 	job := recipes.NewCron(m, "/app/report", recipes.Daily(2, 30))
 	job.Location = zone // the default is UTC
 	return job.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {
@@ -106,11 +106,11 @@ func nightly(ctx context.Context, m *zk.Member, zone *time.Location, report func
 	})
 }
 
-func pauseNightly(ctx context.Context, m *zk.Member, paused bool) error {
+func pauseNightly(ctx context.Context, m zk.SessionSource, paused bool) error {
 	return recipes.NewCron(m, "/app/report", nil).SetPaused(ctx, paused)
 }
 
-func runNightlyNow(ctx context.Context, m *zk.Member) error {
+func runNightlyNow(ctx context.Context, m zk.SessionSource) error {
 	return recipes.NewCron(m, "/app/report", nil).RunNow(ctx)
 }
 
@@ -130,7 +130,7 @@ func effectsElsewhere(ctx context.Context, h *recipes.Held, charge func(ctx cont
 	return charge(ctx, h.Token()) // the receiver rejects a token lower than one it has seen
 }
 
-func askForIt(ctx context.Context, m *zk.Member) error {
+func askForIt(ctx context.Context, m zk.SessionSource) error {
 	queue, err := recipes.NewLock(m, "/app/report").Contenders(ctx)
 	if err != nil || len(queue) == 0 {
 		return err
@@ -138,7 +138,7 @@ func askForIt(ctx context.Context, m *zk.Member) error {
 	return recipes.Revoke(ctx, m, queue[0]) // closes the holder's Held.Revoked()
 }
 
-func readersAndWriters(ctx context.Context, m *zk.Member, rebuild, serve func() error) error {
+func readersAndWriters(ctx context.Context, m zk.SessionSource, rebuild, serve func() error) error {
 	lock := recipes.NewRWLock(m, "/app/catalogue")
 	write, err := lock.Lock(ctx)
 	if err != nil {
@@ -156,7 +156,7 @@ func readersAndWriters(ctx context.Context, m *zk.Member, rebuild, serve func() 
 	return serve()
 }
 
-func severalLocks(ctx context.Context, m *zk.Member, transfer zk.Op) error {
+func severalLocks(ctx context.Context, m zk.SessionSource, transfer zk.Op) error {
 	h, err := recipes.LockAll(ctx, m, "/locks/bob", "/locks/alice") // in any order
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func severalLocks(ctx context.Context, m *zk.Member, transfer zk.Op) error {
 	return err
 }
 
-func lockByName(ctx context.Context, m *zk.Member, name string, rebuild func() error) error {
+func lockByName(ctx context.Context, m zk.SessionSource, name string, rebuild func() error) error {
 	files := recipes.NewKeyedLock(m, "/app/files") // one for the whole process
 	if err := files.Lock(ctx, name); err != nil {  // any string
 		return err
@@ -175,26 +175,26 @@ func lockByName(ctx context.Context, m *zk.Member, name string, rebuild func() e
 	return rebuild()
 }
 
-func atMostThree(ctx context.Context, m *zk.Member, download func(context.Context) error) error {
+func atMostThree(ctx context.Context, m zk.SessionSource, download func(context.Context) error) error {
 	downloads := recipes.NewSemaphore(m, "/app/downloads", 3)
 	return recipes.Do(ctx, downloads.Acquire, func(ctx context.Context, h *recipes.Held) error {
 		return download(ctx) // ctx is canceled if the unit is lost
 	})
 }
 
-func sharedLimit(ctx context.Context, m *zk.Member, work func(context.Context, *recipes.Held) error) error {
+func sharedLimit(ctx context.Context, m zk.SessionSource, work func(context.Context, *recipes.Held) error) error {
 	workers := &recipes.Semaphore{Session: m, Path: "/app/workers", Limit: 4, SharedLimit: true}
 	return recipes.Do(ctx, workers.Acquire, work) // anywhere, at any time: workers.SetLimit(ctx, 8)
 }
 
-func oneLeads(ctx context.Context, m *zk.Member, schedule func(context.Context, *recipes.Leadership) error) error {
+func oneLeads(ctx context.Context, m zk.SessionSource, schedule func(context.Context, *recipes.Leadership) error) error {
 	election := recipes.NewElection(m, "/app/scheduler")
 	return election.Run(ctx, []byte("10.0.0.1:8080"), func(ctx context.Context, l *recipes.Leadership) error {
 		return schedule(ctx, l) // return when ctx is canceled; an error ends the candidacy
 	})
 }
 
-func leadsAlone(ctx context.Context, m *zk.Member, schedule func(ctx context.Context, round int) error) error {
+func leadsAlone(ctx context.Context, m zk.SessionSource, schedule func(ctx context.Context, round int) error) error {
 	election := recipes.NewElection(m, "/app/scheduler")
 	return election.Run(ctx, []byte("10.0.0.1:8080"), func(ctx context.Context, l *recipes.Leadership) error {
 		rounds := recipes.NewValue[int](l.Fenced(), "/app/rounds") // only the leader can change it
@@ -208,7 +208,7 @@ func leadsAlone(ctx context.Context, m *zk.Member, schedule func(ctx context.Con
 	})
 }
 
-func whoLeads(ctx context.Context, m *zk.Member, sendTo func(addr string)) error {
+func whoLeads(ctx context.Context, m zk.SessionSource, sendTo func(addr string)) error {
 	var last error
 	for leader, err := range recipes.NewElection(m, "/app/scheduler").Observe(ctx) {
 		if last = err; err != nil {
@@ -220,7 +220,7 @@ func whoLeads(ctx context.Context, m *zk.Member, sendTo func(addr string)) error
 	return last
 }
 
-func liveConfig(ctx context.Context, m *zk.Member) (workers func() int, err error) {
+func liveConfig(ctx context.Context, m zk.SessionSource) (workers func() int, err error) {
 	type config struct{ Workers int }
 	conf := recipes.NewValue[config](m, "/app/config").ValidateWith(func(c config) error {
 		if c.Workers < 1 {
@@ -247,7 +247,7 @@ func changeConfiguration(ctx context.Context, conf *recipes.Value[config]) error
 	return err
 }
 
-func followSubtree(ctx context.Context, m *zk.Member, changed func(recipes.Change) error) error {
+func followSubtree(ctx context.Context, m zk.SessionSource, changed func(recipes.Change) error) error {
 	cache := recipes.NewCache(m, "/app/routes")
 	if err := cache.Start(ctx); err != nil {
 		return err
@@ -264,7 +264,7 @@ func followSubtree(ctx context.Context, m *zk.Member, changed func(recipes.Chang
 	return nil
 }
 
-func mirrorTree(ctx context.Context, m *zk.Member, cursor zk.Zxid, mirror map[string]string, save func(zk.Zxid)) error {
+func mirrorTree(ctx context.Context, m zk.SessionSource, cursor zk.Zxid, mirror map[string]string, save func(zk.Zxid)) error {
 	for update, err := range recipes.Follow(ctx, m, "/app", zk.FeedOptions{After: cursor, Snapshot: true}) {
 		if err != nil {
 			return err
@@ -284,7 +284,7 @@ func mirrorTree(ctx context.Context, m *zk.Member, cursor zk.Zxid, mirror map[st
 	return nil
 }
 
-func beThere(ctx context.Context, m *zk.Member, work func(context.Context) error) error {
+func beThere(ctx context.Context, m zk.SessionSource, work func(context.Context) error) error {
 	me, err := recipes.NewGroup(m, "/app/workers").Join(ctx, "worker-7", []byte("10.0.0.7:8080"))
 	if err != nil {
 		return err
@@ -293,7 +293,7 @@ func beThere(ctx context.Context, m *zk.Member, work func(context.Context) error
 	return work(ctx)
 }
 
-func whoIsThere(ctx context.Context, m *zk.Member, use func([]recipes.Member)) error {
+func whoIsThere(ctx context.Context, m zk.SessionSource, use func([]recipes.Member)) error {
 	var last error
 	for members, err := range recipes.NewGroup(m, "/app/workers").Watch(ctx) {
 		if last = err; err != nil {
@@ -305,7 +305,7 @@ func whoIsThere(ctx context.Context, m *zk.Member, use func([]recipes.Member)) e
 	return last
 }
 
-func onceAllHaveStarted(ctx context.Context, m *zk.Member, plan func([]recipes.Member) error) error {
+func onceAllHaveStarted(ctx context.Context, m zk.SessionSource, plan func([]recipes.Member) error) error {
 	members, err := recipes.NewGroup(m, "/app/workers").Settled(ctx, 5*time.Second)
 	if err != nil {
 		return err
@@ -313,7 +313,7 @@ func onceAllHaveStarted(ctx context.Context, m *zk.Member, plan func([]recipes.M
 	return plan(members) // no member has joined or left for five seconds
 }
 
-func keepItThere(ctx context.Context, m *zk.Member, newState <-chan []byte) error {
+func keepItThere(ctx context.Context, m zk.SessionSource, newState <-chan []byte) error {
 	p := recipes.NewPresence(m, "/app/status/host-1", []byte("starting"))
 	if err := p.Start(ctx); err != nil {
 		return err
@@ -327,7 +327,7 @@ func keepItThere(ctx context.Context, m *zk.Member, newState <-chan []byte) erro
 	return nil
 }
 
-func outliveRestarts(ctx context.Context, m *zk.Member) error {
+func outliveRestarts(ctx context.Context, m zk.SessionSource) error {
 	p := recipes.NewTTLPresence(m, "/app/installed/host-1", 10*time.Minute)
 	if err := p.Start(ctx); err != nil {
 		return err
@@ -384,13 +384,13 @@ func serveRequest(ctx context.Context, p *recipes.Partitioner, user string, serv
 	})
 }
 
-func produce(ctx context.Context, m *zk.Member) error {
+func produce(ctx context.Context, m zk.SessionSource) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
 	_, err := jobs.Enqueue(ctx, "resize cat.jpg", recipes.EnqueueOptions{Key: "resize/cat.jpg"})
 	return err
 }
 
-func produceBatch(ctx context.Context, m *zk.Member, orders []string) error {
+func produceBatch(ctx context.Context, m zk.SessionSource, orders []string) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
 	var batch []zk.Op
 	for _, order := range orders {
@@ -408,7 +408,7 @@ func produceBatch(ctx context.Context, m *zk.Member, orders []string) error {
 	return err
 }
 
-func consumeQuickly(ctx context.Context, m *zk.Member, work func(ctx context.Context, job string) error) error {
+func consumeQuickly(ctx context.Context, m zk.SessionSource, work func(ctx context.Context, job string) error) error {
 	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
 	retry := recipes.Retry[string]{Times: 5, Failed: dead, Prefetch: 500}
 	return jobs.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
@@ -416,7 +416,7 @@ func consumeQuickly(ctx context.Context, m *zk.Member, work func(ctx context.Con
 	})
 }
 
-func consume(ctx context.Context, m *zk.Member, work func(ctx context.Context, job string) error) error {
+func consume(ctx context.Context, m zk.SessionSource, work func(ctx context.Context, job string) error) error {
 	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
 	retry := recipes.Retry[string]{
 		Times: 5, Failed: dead, // max attempts, and the dead-letter queue
@@ -428,7 +428,7 @@ func consume(ctx context.Context, m *zk.Member, work func(ctx context.Context, j
 	})
 }
 
-func snooze(ctx context.Context, m *zk.Member, send func(context.Context, string) (retryAfter time.Duration, err error)) error {
+func snooze(ctx context.Context, m zk.SessionSource, send func(context.Context, string) (retryAfter time.Duration, err error)) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
 	return jobs.Work(ctx, 8, recipes.Retry[string]{}, func(ctx context.Context, job *recipes.Message[string]) error {
 		retryAfter, err := send(ctx, job.Value)
@@ -439,7 +439,7 @@ func snooze(ctx context.Context, m *zk.Member, send func(context.Context, string
 	})
 }
 
-func payOnce(ctx context.Context, m *zk.Member, pay func(context.Context, string) error) error {
+func payOnce(ctx context.Context, m zk.SessionSource, pay func(context.Context, string) error) error {
 	payments, unclear := recipes.NewQueue[string](m, "/app/payments"), recipes.NewQueue[string](m, "/app/unclear")
 	retry := recipes.Retry[string]{Times: 1, Failed: unclear, Grace: time.Second}
 	return payments.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
@@ -450,7 +450,7 @@ func payOnce(ctx context.Context, m *zk.Member, pay func(context.Context, string
 	})
 }
 
-func redrive(ctx context.Context, m *zk.Member, show func(name string, attempts int, why string)) error {
+func redrive(ctx context.Context, m zk.SessionSource, show func(name string, attempts int, why string)) error {
 	dead := recipes.NewQueue[string](m, "/app/dead")
 	for job, err := range dead.Jobs(ctx, "") {
 		if _, undecodable := errors.AsType[*recipes.DecodeError](err); err != nil && !undecodable {
@@ -465,7 +465,7 @@ func redrive(ctx context.Context, m *zk.Member, show func(name string, attempts 
 // Mail is the job of the snippets on kinds.
 type Mail struct{ To string }
 
-func workKinds(ctx context.Context, m *zk.Member, send func(context.Context, Mail) error, resize func(context.Context, string) error) error {
+func workKinds(ctx context.Context, m zk.SessionSource, send func(context.Context, Mail) error, resize func(context.Context, string) error) error {
 	sendMail := jobs.Kind[Mail]{Name: "mail", Times: 5, Timeout: time.Minute} // usually package variables
 	thumbnail := jobs.Kind[string]{Name: "thumbnail", Times: 3}
 
@@ -487,13 +487,13 @@ func wrapKinds(pool *jobs.Pool, log *slog.Logger) {
 	}
 }
 
-func replaceJob(ctx context.Context, m *zk.Member, text string, at time.Time) error {
+func replaceJob(ctx context.Context, m zk.SessionSource, text string, at time.Time) error {
 	reminders := recipes.NewQueue[string](m, "/app/reminders")
 	_, err := reminders.Enqueue(ctx, text, recipes.EnqueueOptions{ID: "meeting-7", Replace: true, Delay: time.Until(at)})
 	return err // recipes.ErrNotAcquired if the old reminder is being sent
 }
 
-func successor(ctx context.Context, m *zk.Member, poll func(context.Context, string) error) error {
+func successor(ctx context.Context, m zk.SessionSource, poll func(context.Context, string) error) error {
 	feeds := recipes.NewQueue[string](m, "/app/feeds")
 	return feeds.Work(ctx, 8, recipes.Retry[string]{}, func(ctx context.Context, job *recipes.Message[string]) error {
 		if err := poll(ctx, job.Value); err != nil {
@@ -507,7 +507,7 @@ func successor(ctx context.Context, m *zk.Member, poll func(context.Context, str
 	})
 }
 
-func alsoAtStart(ctx context.Context, m *zk.Member) error {
+func alsoAtStart(ctx context.Context, m zk.SessionSource) error {
 	queue := recipes.NewQueue[string](m, "/app/jobs")
 	enqueue := func(ctx context.Context, _ *recipes.Tick) error {
 		_, err := queue.Enqueue(ctx, "refresh", recipes.EnqueueOptions{ID: "refresh"})
@@ -519,7 +519,7 @@ func alsoAtStart(ctx context.Context, m *zk.Member) error {
 	return recipes.NewCron(m, "/app/refresh", recipes.Every(time.Hour)).Run(ctx, enqueue)
 }
 
-func followJob(ctx context.Context, m *zk.Member, show func(recipes.JobStatus, string, []byte)) error {
+func followJob(ctx context.Context, m zk.SessionSource, show func(recipes.JobStatus, string, []byte)) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
 	_, err := jobs.Enqueue(ctx, "export", recipes.EnqueueOptions{ID: "export-42", Keep: 24 * time.Hour})
 	if err != nil {
@@ -534,7 +534,7 @@ func followJob(ctx context.Context, m *zk.Member, show func(recipes.JobStatus, s
 	return err
 }
 
-func limitQueue(ctx context.Context, m *zk.Member) error {
+func limitQueue(ctx context.Context, m zk.SessionSource) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
 	if err := jobs.SetLimit(ctx, 10); err != nil { // at most 10 jobs run, on all instances together
 		return err
@@ -542,7 +542,7 @@ func limitQueue(ctx context.Context, m *zk.Member) error {
 	return jobs.SetPaused(ctx, true) // running jobs finish, and no other starts
 }
 
-func atTheRate(ctx context.Context, m *zk.Member, work func(context.Context, string) error) error {
+func atTheRate(ctx context.Context, m zk.SessionSource, work func(context.Context, string) error) error {
 	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
 	limit := recipes.NewRate(m, "/app/calls", 20, time.Minute)
 	retry := recipes.Retry[string]{Times: 5, Failed: dead} // no Timeout
@@ -556,7 +556,7 @@ func atTheRate(ctx context.Context, m *zk.Member, work func(context.Context, str
 	})
 }
 
-func resultsOnce(ctx context.Context, m *zk.Member, work func(job string) (result []byte, err error)) error {
+func resultsOnce(ctx context.Context, m zk.SessionSource, work func(job string) (result []byte, err error)) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
 	return jobs.Work(ctx, 1, recipes.Retry[string]{After: time.Minute}, func(ctx context.Context, job *recipes.Message[string]) error {
 		result, err := work(job.Value)
@@ -567,7 +567,7 @@ func resultsOnce(ctx context.Context, m *zk.Member, work func(job string) (resul
 	})
 }
 
-func boundedQueue(ctx context.Context, m *zk.Member, image []byte) error {
+func boundedQueue(ctx context.Context, m zk.SessionSource, image []byte) error {
 	images := recipes.NewQueue[[]byte](m, "/app/images")
 	images.MaxItems = 100 // the same for all producers
 	waiting, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -579,13 +579,13 @@ func boundedQueue(ctx context.Context, m *zk.Member, image []byte) error {
 	return err
 }
 
-func thumbnails(ctx context.Context, m *zk.Member, image []byte) error {
+func thumbnails(ctx context.Context, m zk.SessionSource, image []byte) error {
 	thumbnails := &recipes.Queue[[]byte]{Session: m, Path: "/app/thumbnails", Codec: recipes.Raw{}} // no JSON encoding
 	_, err := thumbnails.Enqueue(ctx, image, recipes.EnqueueOptions{})
 	return err
 }
 
-func atMostOnce(ctx context.Context, m *zk.Member, notify func(text string)) error {
+func atMostOnce(ctx context.Context, m zk.SessionSource, notify func(text string)) error {
 	notices := recipes.NewQueue[string](m, "/app/notices")
 	for {
 		text, err := notices.Take(ctx) // deleted before it is returned
@@ -599,7 +599,7 @@ func atMostOnce(ctx context.Context, m *zk.Member, notify func(text string)) err
 	}
 }
 
-func shardedQueue(ctx context.Context, m *zk.Member, work func(job string) error) error {
+func shardedQueue(ctx context.Context, m zk.SessionSource, work func(job string) error) error {
 	jobs := recipes.NewShardedQueue[string](m, "/app/sharded") // a directory of Curator's QueueSharder
 	if err := jobs.Put(ctx, "resize cat.jpg"); err != nil {
 		return err
@@ -615,17 +615,17 @@ func shardedQueue(ctx context.Context, m *zk.Member, work func(job string) error
 	return msg.Ack(ctx)
 }
 
-func together(ctx context.Context, m *zk.Member, run string, compute func(context.Context) error) error {
+func together(ctx context.Context, m zk.SessionSource, run string, compute func(context.Context) error) error {
 	crew := recipes.NewDoubleBarrier(m, "/app/round/"+run, 3)
 	return crew.Do(ctx, compute) // starts when three have entered, returns when all are done
 }
 
-func duringMaintenance(ctx context.Context, m *zk.Member, maintain func(context.Context) error) error {
+func duringMaintenance(ctx context.Context, m zk.SessionSource, maintain func(context.Context) error) error {
 	gate := recipes.NewBarrier(m, "/app/maintenance")
 	return gate.Do(ctx, maintain) // elsewhere: gate.Wait(ctx)
 }
 
-func whenAllAreReady(ctx context.Context, m *zk.Member, run string) error {
+func whenAllAreReady(ctx context.Context, m zk.SessionSource, run string) error {
 	ready := recipes.NewLatch(m, "/app/ready/"+run, 3)
 	if _, err := ready.CountDown(ctx); err != nil { // this part is ready
 		return err
@@ -633,7 +633,7 @@ func whenAllAreReady(ctx context.Context, m *zk.Member, run string) error {
 	return ready.Wait(ctx) // so are the others
 }
 
-func giveOutNumbers(ctx context.Context, m *zk.Member, use func(id int64) error) error {
+func giveOutNumbers(ctx context.Context, m zk.SessionSource, use func(id int64) error) error {
 	ids := recipes.NewCounter(m, "/app/ids")
 	block, err := ids.Block(ctx, 1000) // one write for a thousand numbers; ids.Add(ctx, 1) for a single one
 	if err != nil {
@@ -647,7 +647,7 @@ func giveOutNumbers(ctx context.Context, m *zk.Member, use func(id int64) error)
 	return nil
 }
 
-func soOften(ctx context.Context, m *zk.Member, call func(context.Context) error) error {
+func soOften(ctx context.Context, m zk.SessionSource, call func(context.Context) error) error {
 	limit := recipes.NewRate(m, "/app/calls", 100, time.Second) // of all instances together, plus a burst of 100
 	if err := limit.Wait(ctx, 1); err != nil {
 		return err
@@ -655,7 +655,7 @@ func soOften(ctx context.Context, m *zk.Member, call func(context.Context) error
 	return call(ctx)
 }
 
-func tooManyRequests(w http.ResponseWriter, r *http.Request, m *zk.Member, plan, user string, events int, per time.Duration, next http.Handler) {
+func tooManyRequests(w http.ResponseWriter, r *http.Request, m zk.SessionSource, plan, user string, events int, per time.Duration, next http.Handler) {
 	limit := recipes.NewRate(m, "/app/plans/"+plan+"/"+user, events, per)
 	ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 	defer cancel()
@@ -671,7 +671,7 @@ func tooManyRequests(w http.ResponseWriter, r *http.Request, m *zk.Member, plan,
 	}
 }
 
-func offerService(ctx context.Context, m *zk.Member) error {
+func offerService(ctx context.Context, m zk.SessionSource) error {
 	services := recipes.NewRegistry[struct{}](m, "/services")
 	here, err := services.Offer(ctx, "search", "10.0.0.7:9000", struct{}{})
 	if err != nil {
@@ -682,7 +682,7 @@ func offerService(ctx context.Context, m *zk.Member) error {
 	return nil
 }
 
-func useService(ctx context.Context, m *zk.Member, call func(addr string) error) error {
+func useService(ctx context.Context, m zk.SessionSource, call func(addr string) error) error {
 	search := recipes.NewRegistry[struct{}](m, "/services").Provider("search", nil) // round robin
 	defer search.Close()
 	return search.Do(ctx, func(ctx context.Context, in recipes.Instance[struct{}]) error { // picks from local memory
@@ -704,7 +704,7 @@ func useOptionalService(ctx context.Context, hints *recipes.Provider[struct{}], 
 	return err
 }
 
-func severalZnodes(ctx context.Context, m *zk.Member) error {
+func severalZnodes(ctx context.Context, m zk.SessionSource) error {
 	return recipes.Atomically(ctx, m, func(tx *recipes.Tx) error {
 		next, _, err := tx.Get("/app/next")
 		if err != nil {
@@ -717,7 +717,7 @@ func severalZnodes(ctx context.Context, m *zk.Member) error {
 	})
 }
 
-func askAllSites(ctx context.Context, m *zk.Member) (committed bool, err error) {
+func askAllSites(ctx context.Context, m zk.SessionSource) (committed bool, err error) {
 	transfers := recipes.NewTwoPhase(m, "/app/transfers")
 	p, err := transfers.Propose(ctx, "transfer-17", []byte("5 from a to b"), "site-a", "site-b")
 	if errors.Is(err, zk.ErrNodeExists) { // proposed before a restart
@@ -729,7 +729,7 @@ func askAllSites(ctx context.Context, m *zk.Member) (committed bool, err error) 
 	return p.Decision(ctx) // true if all sites voted to commit
 }
 
-func takePart(ctx context.Context, m *zk.Member, prepare func([]byte) bool, finish func(id string, commit bool) error) error {
+func takePart(ctx context.Context, m zk.SessionSource, prepare func([]byte) bool, finish func(id string, commit bool) error) error {
 	for p, err := range recipes.NewTwoPhase(m, "/app/transfers").Proposals(ctx, "site-a") {
 		if err != nil {
 			return err
@@ -754,7 +754,7 @@ func takePart(ctx context.Context, m *zk.Member, prepare func([]byte) bool, fini
 	return nil
 }
 
-func migrateOnce(ctx context.Context, m *zk.Member) error {
+func migrateOnce(ctx context.Context, m zk.SessionSource) error {
 	err := recipes.Migrate(ctx, m, "/app/migrations",
 		recipes.Step{Name: "users", Ops: func(context.Context, *zk.Session) ([]zk.Op, error) {
 			return []zk.Op{zk.OpCreate("/app/users", nil, zk.Persistent|zk.Parents)}, nil
@@ -769,7 +769,7 @@ func migrateOnce(ctx context.Context, m *zk.Member) error {
 	return err
 }
 
-func typedZnodes(ctx context.Context, m *zk.Member, use func(path, plan string) error) error {
+func typedZnodes(ctx context.Context, m zk.SessionSource, use func(path, plan string) error) error {
 	plans := recipes.NewModel[string](m, "/tenants/{tenant}/plan") // any type: JSON, or a codec of your own
 	if err := plans.Put(ctx, "/tenants/acme/plan", "free"); err != nil {
 		return err
@@ -804,7 +804,7 @@ func ownRetries(ctx context.Context, call func(context.Context) error) error {
 	}
 }
 
-func treeOfOurOwn(ctx context.Context, m *zk.Member) error {
+func treeOfOurOwn(ctx context.Context, m zk.SessionSource) error {
 	billing := recipes.NewTree(m, "/billing")
 	if err := billing.Put(ctx, "/state", []byte("open")); err != nil { // /billing/state, created if missing
 		return err
@@ -814,12 +814,12 @@ func treeOfOurOwn(ctx context.Context, m *zk.Member) error {
 	})
 }
 
-func closedTree(ctx context.Context, m *zk.Member, key []byte) error {
+func closedTree(ctx context.Context, m zk.SessionSource, key []byte) error {
 	secrets := recipes.NewTree(m, "/app/secrets").WithACL(zk.CreatorACL()...) // the identities of Config.Auth
 	return secrets.Put(ctx, "/signing-key", key)
 }
 
-func fromInterProcessMutex(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
+func fromInterProcessMutex(ctx context.Context, m zk.SessionSource, report func(context.Context) error) error {
 	waiting, stopWaiting := context.WithTimeout(ctx, 10*time.Second)
 	defer stopWaiting()
 	h, err := recipes.NewLock(m, "/locks/report").Acquire(waiting)
@@ -840,7 +840,7 @@ func fromKazooPartitioner(ctx context.Context, m *zk.Member, work func(context.C
 	return p.Run(ctx, work)
 }
 
-func fromEtcdElection(ctx context.Context, m *zk.Member, lead func(context.Context) error) error {
+func fromEtcdElection(ctx context.Context, m zk.SessionSource, lead func(context.Context) error) error {
 	l, err := recipes.NewElection(m, "/scheduler").Campaign(ctx, []byte("10.0.0.1:8080"))
 	if err != nil {
 		return err
@@ -854,13 +854,13 @@ func fromEtcdElection(ctx context.Context, m *zk.Member, lead func(context.Conte
 	return lead(held) // held is canceled before another can lead
 }
 
-func enqueueForTenant(ctx context.Context, m *zk.Member, customer, event string) error {
+func enqueueForTenant(ctx context.Context, m zk.SessionSource, customer, event string) error {
 	hooks := recipes.NewQueue[string](m, "/app/hooks")
 	_, err := hooks.Enqueue(ctx, event, recipes.EnqueueOptions{Tenant: customer})
 	return err
 }
 
-func workForTenants(ctx context.Context, m *zk.Member, deliver func(ctx context.Context, customer, event string) error) error {
+func workForTenants(ctx context.Context, m zk.SessionSource, deliver func(ctx context.Context, customer, event string) error) error {
 	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
 	retry := recipes.Retry[string]{Times: 10, Failed: dead, Timeout: 30 * time.Second}
 	return hooks.Work(ctx, 16, retry, func(ctx context.Context, job *recipes.Message[string]) error {
@@ -868,7 +868,7 @@ func workForTenants(ctx context.Context, m *zk.Member, deliver func(ctx context.
 	})
 }
 
-func limitTenants(ctx context.Context, m *zk.Member) error {
+func limitTenants(ctx context.Context, m zk.SessionSource) error {
 	hooks := recipes.NewQueue[string](m, "/app/hooks")
 	if err := hooks.SetTenantLimit(ctx, 4); err != nil { // for each tenant, on all instances together
 		return err
@@ -876,7 +876,7 @@ func limitTenants(ctx context.Context, m *zk.Member) error {
 	return hooks.Tenant("acme").SetLimit(ctx, 8) // except for this tenant
 }
 
-func largestTenants(ctx context.Context, m *zk.Member, w io.Writer) error {
+func largestTenants(ctx context.Context, m zk.SessionSource, w io.Writer) error {
 	hooks := recipes.NewQueue[string](m, "/app/hooks")
 	for tenant, err := range hooks.Tenants(ctx, recipes.TenantsOptions{Largest: 10}) {
 		if err != nil {
@@ -887,7 +887,7 @@ func largestTenants(ctx context.Context, m *zk.Member, w io.Writer) error {
 	return nil
 }
 
-func retryTenant(ctx context.Context, m *zk.Member, customer string) error {
+func retryTenant(ctx context.Context, m zk.SessionSource, customer string) error {
 	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
 	if _, err := dead.Tenant(customer).Redrive(ctx, nil); err != nil {
 		return err
@@ -896,21 +896,25 @@ func retryTenant(ctx context.Context, m *zk.Member, customer string) error {
 	return err
 }
 
-func obeyTenant(ctx context.Context, m *zk.Member, post func(ctx context.Context, customer, event string) (time.Duration, error)) error {
+func obeyTenant(ctx context.Context, m zk.SessionSource, post func(ctx context.Context, customer, event string) (time.Duration, error)) error {
 	hooks := recipes.NewQueue[string](m, "/app/hooks")
 	return hooks.Work(ctx, 16, recipes.Retry[string]{}, func(ctx context.Context, job *recipes.Message[string]) error {
 		retryAfter, err := post(ctx, job.Tenant(), job.Value)
 		if retryAfter <= 0 { // the answer was not a 429
 			return err
 		}
-		if err := hooks.Tenant(job.Tenant()).Hold(ctx, min(retryAfter, time.Hour)); err != nil {
+		retryAfter = min(retryAfter, time.Hour)
+		if job.Tenant() == "" { // a job without a tenant cannot be held
+			return job.Nack(ctx, retryAfter)
+		}
+		if err := hooks.Tenant(job.Tenant()).Hold(ctx, retryAfter); err != nil {
 			return err
 		}
 		return job.Nack(ctx, 0) // keeps its place, and uses up no attempt
 	})
 }
 
-func paceTenants(ctx context.Context, m *zk.Member, deliver func(ctx context.Context, customer, event string) error) error {
+func paceTenants(ctx context.Context, m zk.SessionSource, deliver func(ctx context.Context, customer, event string) error) error {
 	hooks := recipes.NewQueue[string](m, "/app/hooks")
 	if err := hooks.SetTenantLimit(ctx, 1); err != nil {
 		return err
@@ -925,7 +929,7 @@ func paceTenants(ctx context.Context, m *zk.Member, deliver func(ctx context.Con
 	})
 }
 
-func deleteTenant(ctx context.Context, m *zk.Member, customer string) error {
+func deleteTenant(ctx context.Context, m zk.SessionSource, customer string) error {
 	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
 	_, err := hooks.Tenant(customer).Delete(ctx, dead)
 	return err
@@ -951,7 +955,7 @@ func nextRun(customer string, r Report) (Report, recipes.EnqueueOptions, error) 
 	return r, recipes.EnqueueOptions{Tenant: customer, ID: "report/" + customer, Delay: time.Until(r.Due)}, err
 }
 
-func setSchedule(ctx context.Context, m *zk.Member, customer string, hour, minute int, zone string) error {
+func setSchedule(ctx context.Context, m zk.SessionSource, customer string, hour, minute int, zone string) error {
 	first, options, err := nextRun(customer, Report{Hour: hour, Minute: minute, Zone: zone})
 	if err != nil {
 		return err
@@ -961,7 +965,7 @@ func setSchedule(ctx context.Context, m *zk.Member, customer string, hour, minut
 	return err
 }
 
-func workSchedules(ctx context.Context, m *zk.Member, send func(ctx context.Context, customer string, due time.Time) error) error {
+func workSchedules(ctx context.Context, m zk.SessionSource, send func(ctx context.Context, customer string, due time.Time) error) error {
 	reports := recipes.NewQueue[Report](m, "/app/reports")
 	return reports.Work(ctx, 8, recipes.Retry[Report]{}, func(ctx context.Context, job *recipes.Message[Report]) error {
 		if err := send(ctx, job.Tenant(), job.Value.Due); err != nil {

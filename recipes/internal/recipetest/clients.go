@@ -22,7 +22,7 @@ var onMembersOnly = map[string]*regexp.Regexp{
 			`^TestLockHolderCrashes|member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts|` +
 			`^TestPresenceReactions/.*/process_(dies|ends)$`),
 	"it uses only members, so this run would be the same": regexp.MustCompile(
-		`^Test(CookbookSnippetsRun|TimingsRecordOutcomes)(/|$)`),
+		`^TestTimingsRecordOutcomes(/|$)`),
 	"it counts what a member does, and a client reads in pages and attaches": regexp.MustCompile(
 		`^Test(AtomicallyCost|TwoPhaseCost|ElectionManyCandidates|LockManyWaiters|SemaphoreManyWaiters|RWLockWakeups|` +
 			`TTLPresenceOfALeaderThatIsBehind)$`),

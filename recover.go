@@ -105,7 +105,7 @@ type Recovered struct {
 //     if cfg.Storage sets Log or Stable, or has a snapshot store that is not
 //     empty.
 //
-// [Recovery]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
+// [Recovery]: https://github.com/zk/zk/blob/main/docs/rare-cases.md#if-the-zxid-is-ahead-of-the-clock
 func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	const op = "recover"
 	if ctx == nil {

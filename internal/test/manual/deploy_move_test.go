@@ -36,7 +36,7 @@ func ownEnsemble(ctx context.Context, t *testing.T) (members []*zk.Member) {
 	return members
 }
 
-// The steps in docs/rare-cases.md move a queue to a second ensemble, with its delayed jobs and dead letters.
+// The steps in docs/deploy.md move a queue to a second ensemble, with its delayed jobs and dead letters.
 func TestQueueMovesToAnotherEnsemble(t *testing.T) {
 	testsize.LongOnly(t, "it runs six members in real time")
 	t.Parallel()

@@ -53,6 +53,7 @@ var elsewhere = map[string]string{
 	"docs/zookeeper/client-bindings.md go":     "TestBindingsGuideRuns of internal/test/e2e",
 	"docs/zkctl.md console":                    "TestDocumentedOutputMatches of cmd/zkctl/internal/cli",
 	"docs/troubleshooting.md sh":               "TestBuildsWithSerfAndMemberlist of internal/test/e2e",
+	"docs/recovery.md sh":                      "TestRestoreCommandsUndoAChange",
 	"docs/admin.md sh":                         "TestCurlCommandsSucceed",
 	"docs/deploy.md ini":                       "TestSystemdAcceptsUnit, TestUnitSuitsProgram",
 	"docs/kubernetes.md sh":                    "TestReleaseThatCrashesInEveryPodIsRolledBack of internal/test/sim/kubernetes",

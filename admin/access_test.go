@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -196,6 +198,24 @@ func TestForwardedScrapeNeedsALoginForPaths(t *testing.T) {
 		check(true, name, "unknown", "Authorization", "Basic c2NyYXBlcjp3cm9uZw==")
 		check(false, name, "10.0.0.9", "Authorization", "Basic c2NyYXBlcjpwYXNzd29yZA==")
 	}
+}
+
+func TestForwardedScrapeOutlastsAHangingAuth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, m, _ := single(t, zk.Config{})
+		h := &Handler{Member: m, Auth: func(r *http.Request) (Caller, error) {
+			select {
+			case <-r.Context().Done():
+			case <-time.After(time.Minute):
+			}
+			return Caller{}, errors.New("the database does not answer")
+		}}
+		began := time.Now()
+		ask(h, "GET", "/metrics", "", "X-Forwarded-For", "10.0.0.9").wants(t, 200, "")
+		if took := time.Since(began); took > 2*scraperAuthTime {
+			t.Errorf("the scrape took %v, want about %v", took, scraperAuthTime)
+		}
+	})
 }
 
 func TestAllowListsEachMethodOnce(t *testing.T) {

@@ -3,59 +3,10 @@
 package jsonmerge
 
 import (
-	"bytes"
 	"reflect"
 
-	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/payload"
 )
-
-// Codec is the same as recipes.Codec.
-type Codec[T any] interface {
-	Encode(T) ([]byte, error)
-	Decode([]byte) (T, error)
-}
-
-// Copier returns a function that makes copies of x, which its callers may modify.
-// If DeepCopy would leave stored data shared, the function decodes the encoding
-// of x instead, unless the codec fails or changes the value, for example by
-// hiding a password.
-func Copier[T any](x T, codec Codec[T]) func() T {
-	var data []byte
-	byFields := func() T {
-		own, _ := DeepCopy(x)
-		return own
-	}
-	byCodec := func() T {
-		if decoded, err := codec.Decode(bytes.Clone(data)); err == nil {
-			return decoded
-		}
-		return byFields()
-	}
-	if _, whole := DeepCopy(x); whole {
-		return byFields
-	}
-	faithful := false
-	fault.CatchPanic(func() (err error) { // a program that only reads may never have called Encode
-		if data, err = codec.Encode(x); err == nil {
-			// Equal protobuf messages can differ in their bookkeeping.
-			faithful = reflect.DeepEqual(byCodec(), x) || payload.HoldsMessage(reflect.TypeOf(x))
-		}
-		return err
-	})
-	if faithful {
-		return byCodec
-	}
-	return byFields
-}
-
-// Copy returns one copy of x, as the result of Copier does.
-func Copy[T any](x T, codec Codec[T]) T {
-	if own, whole := DeepCopy(x); whole {
-		return own
-	}
-	return Copier(x, codec)()
-}
 
 // DeepCopy returns a copy of x that has its own maps, slices and pointers. Data
 // that is reachable only through unexported fields is still shared with x, except
@@ -90,8 +41,7 @@ func (c *copier) unshare(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Interface:
 		if !v.IsNil() {
-			inner := reflect.New(v.Elem().Type()).Elem()
-			inner.Set(v.Elem())
+			inner := addressable(v.Elem())
 			c.unshare(inner)
 			v.Set(inner)
 		}
@@ -125,12 +75,24 @@ func (c *copier) unshareStruct(v reflect.Value) {
 		case f.CanSet():
 			c.unshare(f)
 		case mustEnter(v, i):
-			c.unshare(reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Elem())
+			c.unshare(unlocked(f))
 		case !skipped && !f.IsZero():
 			skipped = true
 		}
 	}
 	c.metSealed = c.metSealed || skipped && payload.LayoutOf(v.Type()).Sealed
+}
+
+// addressable returns a shallow copy of v that can be modified.
+func addressable(v reflect.Value) reflect.Value {
+	own := reflect.New(v.Type()).Elem()
+	own.Set(v)
+	return own
+}
+
+// unlocked returns the addressable field f as if it were exported.
+func unlocked(f reflect.Value) reflect.Value {
+	return reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Elem()
 }
 
 // mustEnter reports whether DeepCopy copies the unexported field i of the struct
@@ -158,8 +120,7 @@ func (c *copier) unshared(v reflect.Value, key reference) (own reflect.Value) {
 		own = reflect.MakeMapWithSize(v.Type(), v.Len())
 		c.copies[key] = own
 		for each := v.MapRange(); each.Next(); {
-			value := reflect.New(v.Type().Elem()).Elem()
-			value.Set(each.Value())
+			value := addressable(each.Value())
 			c.unshare(value)
 			own.SetMapIndex(each.Key(), value)
 		}

@@ -63,6 +63,8 @@ type sealedList struct{ items []string }
 func (l sealedList) MarshalJSON() ([]byte, error)  { return json.Marshal(l.items) }
 func (l *sealedList) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, &l.items) }
 
+type sealedSet struct{ has map[string]bool }
+
 type password struct{ text []byte }
 
 func (password) MarshalJSON() ([]byte, error)    { return []byte(`"AAAA"`), nil }
@@ -70,16 +72,42 @@ func (p *password) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, &p.t
 
 type viaJSON[T any] struct{}
 
-func (viaJSON[T]) Encode(v T) ([]byte, error)       { return json.Marshal(v) }
-func (viaJSON[T]) Decode(b []byte) (v T, err error) { return v, json.Unmarshal(b, &v) }
+func (viaJSON[T]) Encode(v T) ([]byte, error) { return json.Marshal(v) }
+func (viaJSON[T]) Decode(b []byte) (v T, err error) {
+	err = json.Unmarshal(b, &v)
+	return v, err
+}
 
 func TestCopyUsesTheCodecUnlessItChangesTheValue(t *testing.T) {
 	list := sealedList{[]string{"a"}}
 	if Copy(list, viaJSON[sealedList]{}).items[0] = "b"; list.items[0] != "a" {
 		t.Error("a change of the copy has reached the original")
 	}
+	empty := sealedSet{map[string]bool{}}
+	if Copy(empty, viaJSON[sealedSet]{}).has["a"] = true; len(empty.has) > 0 {
+		t.Error("an addition to the copy has reached the empty original")
+	}
 	if got := Copy(password{[]byte("secret")}, viaJSON[password]{}); string(got.text) != "secret" {
 		t.Errorf("got the password %q, want the one that the encoder hides", got.text)
+	}
+}
+
+func TestCopyTakesOnlySealedDataFromTheCodec(t *testing.T) {
+	type settings struct {
+		Lists map[string][]*sealedList
+		At    time.Time
+		Token string `json:"-"`
+		Any   any
+	}
+	at := time.Now()
+	create := func() settings { return settings{map[string][]*sealedList{"k": {{[]string{"a"}}}}, at, "token", 7} }
+	original := create()
+	own := Copier(original, viaJSON[settings]{})()
+	if !reflect.DeepEqual(own, original) {
+		t.Errorf("got the copy %+v, want %+v", own, original)
+	}
+	if own.Lists["k"][0].items[0] = "b"; !reflect.DeepEqual(original, create()) {
+		t.Error("a change of the copy has reached the original")
 	}
 }
 

@@ -28,6 +28,7 @@ type Layout struct {
 	// behind its unexported pointers, maps, slices or interfaces. A copy of the
 	// struct's fields shares that data with the original.
 	Sealed bool
+	Opaque bool // whether it is sealed because it is a message of protobuf's Opaque API
 
 	standIn reflect.Type
 	zero    func() Object // returns the encoded zero value of the struct
@@ -68,7 +69,8 @@ func LayoutOf(t reflect.Type) *Layout {
 		})
 		l.findFields(t)
 		l.hidden = !exported && len(l.Fields) == 0 && holdsData(t)
-		l.Sealed = len(l.opaque) > 0 || (l.hidden || LayoutOf(pointer).EncodesItself) && hidesReference(t)
+		l.Opaque = slices.ContainsFunc(l.opaque, func(index []int) bool { return len(index) == 1 })
+		l.Sealed = l.Opaque || (l.hidden || LayoutOf(pointer).EncodesItself) && !isMessage(t) && hidesReference(t)
 	}
 	layouts.Store(t, l)
 	return l

@@ -93,6 +93,25 @@
 // delete, zkctl adds the delete permission for everyone who may create, because
 // otherwise no job could finish.
 //
+// # Signals
+//
+// Ctrl-C and SIGTERM normally abort a command with exit code 130. These
+// commands expect a signal, and handle it differently:
+//
+//   - serve and top exit with code 0, and so does create -e outside a script.
+//   - watch first prints the rest of the current transaction, even if it must
+//     wait for a pipe.
+//   - migrate --follow finishes the copy, once it is following changes.
+//   - edit, and lock once its command is running, wait for their child process.
+//
+// After Ctrl-C, a zkctl script continues if the command was top, or watch with
+// a terminal as standard input. It also continues if the copy of migrate or the
+// child process has succeeded. After SIGTERM, zkctl never starts another
+// command.
+//
+// If sh has started zkctl in the background with &, zkctl ignores a Ctrl-C that
+// arrives between two commands of its script.
+//
 // # Input
 //
 // zkctl rejects flags that a command does not use, and empty values other than

@@ -113,8 +113,8 @@ export function deleteTenant(scope, signal) {
   /** @returns {Promise<Tenant>} */
   const tenantIn = async (/** @type {string} */ path) => (await get(routeOf({ ...scope, path }, "queues", { limit: "1" }), signal)).tenant;
   const load = async () => {
-    const [tenant, found] = await Promise.all([tenantIn(scope.path), deadLetters(scope, signal)]);
-    return { tenant, ...found, there: await Promise.all(found.queues.map((q) => tenantIn(q.path))) };
+    const [tenant, { queues, complete }] = await Promise.all([tenantIn(scope.path), deadLetters(scope, signal)]);
+    return { tenant, queues, complete, there: await Promise.all(queues.map((q) => tenantIn(q.path))) };
   };
   return prepare("Looking for the tenant's jobs and dead letters…", load, ({ tenant, queues, complete, there }) => {
     const settings = tenant.paused || tenant.heldUntil || (tenant.limit && !tenant.limitInherited);

@@ -42,17 +42,22 @@ var timingMetrics = map[timings.Recipe]struct{ summary, histogram, oldest, label
 // sorted by name.
 func (h *Handler) recipeMetrics(ctx context.Context) (list []metric, err error) {
 	complete, unserved := false, timings.Of(h.Member).UnservedShards()
+	caughtUp := h.Member.Stats().CaughtUp
 	s, err := h.Member.ReadOnlySession(zk.SessionConfig{Name: "metrics", Auth: h.MetricsAuth}) // needs no quorum
 	if err == nil {
 		defer s.Close()
-		list, complete = h.storedRecipeMetrics(ctx, s, unserved)
+		if caughtUp {
+			list, complete = h.storedRecipeMetrics(ctx, s, unserved)
+		}
 	} else if errors.Is(err, zk.ErrAuthFailed) || errors.Is(err, zk.ErrBadArguments) {
 		return nil, reject(http.StatusInternalServerError, "AuthFailed", "invalid Handler.MetricsAuth: "+err.Error())
 	}
-	list = append(list, metric{
-		name: "zk_recipes_search_complete", kind: gauged, value: oneIf(complete),
-		help: "0 if the tree is too large to search all of it for queues and schedules, or cannot be read.",
-	})
+	if caughtUp {
+		list = append(list, metric{
+			name: "zk_recipes_search_complete", kind: gauged, value: oneIf(complete),
+			help: "0 if the tree is too large to search all of it for queues and schedules, or cannot be read.",
+		})
+	}
 	list = append(list, shardMetrics(unserved)...)
 	table := timings.Of(h.Member)
 	for _, r := range table.Read() {
@@ -107,15 +112,11 @@ func runMetrics(r timings.Reading) []metric {
 // storedRecipeMetrics returns the metrics of queues and schedules that are read
 // from the tree, through the session s. Known recipes that get no metrics, for
 // example because s may not read them, are counted in the metric
-// zk_recipes_omitted. If the member has yet to catch up, or cannot serve reads,
-// storedRecipeMetrics returns nothing. It adds the Partitioners that it finds to
-// unserved.
+// zk_recipes_omitted. If the member cannot serve reads, storedRecipeMetrics
+// returns nothing. It adds the Partitioners that it finds to unserved.
 func (h *Handler) storedRecipeMetrics(
 	scrape context.Context, s *zk.Session, unserved map[string]int,
 ) (list []metric, complete bool) {
-	if !h.Member.Stats().CaughtUp {
-		return nil, false
-	}
 	ctx, cancel := context.WithTimeout(scrape, readTimeout)
 	defer cancel()
 	kinds := []string{kindQueue, kindSchedule}

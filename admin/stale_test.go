@@ -127,7 +127,8 @@ func TestTotalsAreLeftOutUntilTheMemberHasCaughtUp(t *testing.T) {
 					has := func(name string) bool { return status[name] != nil || metrics[name] != "" }
 					const totals = `znodes ephemerals sessions dataBytes sizeBytes zk_znodes zk_ephemerals zk_sessions
 						zk_data_bytes zk_size_bytes zk_members{role="voter"} zk_queue_jobs{queue="/q"}
-						znode_count ephemerals_count approximate_data_size global_sessions quorum_size`
+						znode_count ephemerals_count approximate_data_size global_sessions quorum_size
+						zk_recipes_search_complete`
 					for name := range strings.FieldsSeq(totals) {
 						if has(name) != caughtUp {
 							t.Errorf("%s is reported: %t, want %t", name, has(name), caughtUp)

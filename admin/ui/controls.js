@@ -3,7 +3,7 @@
 import { attempt, confirmAction, outcomeOf } from "./action.js";
 import { call } from "./api.js";
 import { count, h, many, moment } from "./dom.js";
-import { describe, queueLink, routeOf } from "./scope.js";
+import { describe, hrefOf, queueLink, routeOf } from "./scope.js";
 
 /** @typedef {import("./api.js").QueueState} QueueState */
 /** @typedef {import("./api.js").Tenant} Tenant */
@@ -51,9 +51,6 @@ function setLimit(scope, setting, value, label, title = `Limit ${describe(scope)
   return confirmAction({ title, label: "Set limit", run, body: [h("label", null, label, n)] });
 }
 
-/** @param {{items?: number, deadLetters?: number} | undefined} counts */
-const allDead = (counts) => !!counts?.items && counts.deadLetters === counts.items;
-
 /**
  * Decides which settings the page of one queue offers, and makes their buttons.
  * No job runs in a dead-letter queue, so a pause or a limit would have no effect there. Its page links to the sources of the dead letters instead, and offers only to undo a setting.
@@ -62,8 +59,9 @@ export class Controls {
   #ctx;
   #button;
   #path;
-  /** Whether the queue, or the tenant on the screen, has only dead letters, and no worker runs them. */
-  #parked = false;
+  /** Whether the queue has been seen with dead letters, and whether with a running job. A dead-letter queue stays one when it has been emptied. */
+  #hadDeadLetters = false;
+  #hadWorker = false;
   /** @type {Set<string>} */
   #sources = new Set();
 
@@ -74,10 +72,15 @@ export class Controls {
     this.#path = path;
   }
 
-  /** Takes in the queue's latest state. A dead-letter queue stays one when it has been emptied. @param {import("./api.js").JobPage} q */
+  /** Takes in the queue's latest state. @param {import("./api.js").JobPage} q */
   update(q) {
-    if (q.items) this.#parked = !q.taken && (allDead(q) || allDead(q.tenant));
+    this.#hadDeadLetters ||= !!q.deadLetters;
+    this.#hadWorker ||= !!q.taken;
     for (const { source } of q.jobs) if (source) this.#sources.add(source);
+  }
+
+  get #parked() {
+    return this.#hadDeadLetters && !this.#hadWorker;
   }
 
   /** Whether the user may change the settings, and a change would have an effect. */
@@ -88,6 +91,7 @@ export class Controls {
   /** Returns a note that says where to control a tenant, if that is not in this queue. @param {string} [tenant] */
   elsewhere(tenant) {
     const links = [...this.#sources].sort().flatMap((path, i) => [i ? ", " : ": ", queueLink({ path, tenant })]);
+    if (!links.length) links.push(". Each names it in the ", h("a", { href: hrefOf({ path: this.#path, tenant }, { status: "failed" }) }, "list of dead letters"));
     return this.#parked && h("p", { class: "note", "data-sources": true }, `Dead letters do not run here. To pause, limit or delete ${tenant ? "this" : "a"} tenant, open the queue that they came from`, links);
   }
 

@@ -56,17 +56,22 @@ export function queues(page, ctx) {
 /** Reports whether a page of jobs needs a column for their tenants. @param {JobPage} q */
 const hasTenants = (q) => !q.tenant && q.jobs.some((job) => job.tenant);
 
-/** Shows a warning if there is no queue at path, links to the queues that hold its dead letters, and an overview of its tenants. @param {Context} ctx @param {string} path @param {Filter} filter */
-function queueNotes(ctx, path, filter) {
+/** Shows a warning if there is no queue at path, links to the queues that hold its dead letters, and an overview of its tenants. @param {Context} ctx @param {string} path @param {Filter} filter @param {() => void} inUse is called whenever they prove that a program uses the queue */
+function queueNotes(ctx, path, filter, inUse) {
   const links = h("section", { "data-dead-letters": true }), unused = h("section", null), overview = h("section", null);
   const refreshes = [
     filter.follow(15000, links, async ({ values: { tenant, status }, signal }) => { // less often than the table, because this request reads the errors of all dead letters
       const found = await deadLetters({ path, tenant }, signal).catch(orNull());
+      if (found?.queues.length) inUse();
       return found?.queues.map((q) => h("p", { class: "note" }, `${many(q.count, "dead letter")} ${tenant ? `of the tenant ${nameOf(tenant)} ` : ""}in `,
         queueLink({ path: q.path, tenant }, { status: status === "failed" ? status : "" }))); // any other state would hide them
     }),
     filter.follow(5000, overview, async ({ values, signal }) => !values.tenant && tenantOverview(path, values.status, signal)),
-    ctx.every(2000, async () => render(unused, !await isQueue(path, ctx.signal) && h("p", { class: "note" }, "No job or worker is at this path."))),
+    ctx.every(2000, async () => {
+      const found = await isQueue(path, ctx.signal);
+      if (found) inUse();
+      render(unused, !found && h("p", { class: "note" }, "No job or worker is at this path."));
+    }),
   ];
   return { notes: [unused, links], overview, refresh: () => refreshes.forEach((refresh) => refresh()) };
 }
@@ -82,6 +87,12 @@ function jobCounts(q, { values, after }) {
 function queue(page, ctx, path) {
   const filter = new Filter(ctx), refresh = () => [table, finder, notes].forEach((part) => part.refresh()), button = buttonMaker(refresh);
   const controls = new Controls(ctx, button, path);
+  /** Until this is true, the path may be mistyped or that of an empty dead-letter queue, where a tenant's settings would have no effect. */
+  let used = false;
+  const inUse = () => {
+    if (!used) table.refresh();
+    used = true;
+  };
   const scopeOf = (/** @type {import("./filter.js").Applied} */ { values }) => ({ path, tenant: values.tenant });
   /** The jobs whose boxes are ticked, by key, each with the cursor of the page that it is on. Curator can store several jobs under one key. @type {Map<string, {jobs: Job[], after: string}>} */
   const selected = new Map();
@@ -140,8 +151,8 @@ function queue(page, ctx, path) {
       h("header", null, h("h2", null, "Tenant ", h("bdi", null, nameOf(tenant))), h("span", { class: "space" }), h("a", { href: hrefOf({ path }, { status }) }, "Clear filter")),
       h("p", { class: "buttons" }, h("span", { "data-counts": true }, tenantCounts(t)), tenantBadges(t, "tenant ")),
       controls.elsewhere(tenant),
-      h("p", { class: "buttons" }, controls.tenantButtons(t, q), buttonsForAll(q, asked),
-        controls.offered && !status && button("delete-tenant", "Delete tenant", () => deleteTenant({ path, tenant }, asked.signal), "danger"))); // it acts on jobs in every state
+      h("p", { class: "buttons" }, used && controls.tenantButtons(t, q), buttonsForAll(q, asked),
+        used && controls.offered && !status && button("delete-tenant", "Delete tenant", () => deleteTenant({ path, tenant }, asked.signal), "danger"))); // it acts on jobs in every state
   };
 
   const row = (/** @type {Job} */ job, /** @type {JobPage} */ q, /** @type {Asked} */ asked) => {
@@ -180,10 +191,11 @@ function queue(page, ctx, path) {
     rows: (q, asked) => {
       reselect(q, asked);
       controls.update(q);
+      used ||= !!q.items;
       return q.jobs.map((job) => row(job, q, asked));
     },
   });
-  const finder = jobFinder(ctx, path, filter, (scope, job) => jobButtons(scope, [job])), notes = queueNotes(ctx, path, filter);
+  const finder = jobFinder(ctx, path, filter, (scope, job) => jobButtons(scope, [job])), notes = queueNotes(ctx, path, filter, inUse);
   page.append(h("p", null, h("a", { href: "#/queues" }, "← Queues")),
     h("div", { class: "bar" }, h("h1", null, path), queueTabs(path, "")),
     h("div", { class: "bar tools" }, finder.form, filter.search("tenant", "Tenant (exact name)", (typed) => typed.trim()), filter.choice("status", "State", states),

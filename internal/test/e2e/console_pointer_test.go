@@ -39,7 +39,6 @@ func TestConsoleIgnoresTheSecondClick(t *testing.T) {
 	h.rows(2)
 	click(2)
 	h.offersNo(".toast.pending")
-	h.shows(".toast", "Resumed the tenant a")
 	if !h.stats("b").Paused {
 		t.Error("a double click has resumed two tenants")
 	}

@@ -32,8 +32,13 @@ func TestConsoleOffersNoSettingsForDeadLetters(t *testing.T) {
 	h.until(`document.querySelector("h1").innerText === "/hooks"`)
 	h.shows(".tenant [data-pause-tenant]", "Pause")
 
+	h.open("/write/#/queues/hooks-dead?tenant=acme&status=waiting")
+	h.click("[data-sources] a")
+	h.shows("[data-sources] a.path", "/hooks")
+
+	must(h.dead.Enqueue(t.Context(), "stray", recipes.EnqueueOptions{Tenant: "acme"}))(t)
 	h.open("/write/#/queues/hooks-dead")
-	h.rows(3)
+	h.rows(4)
 	h.offersNo(settings)
 	testkit.Must(t, h.dead.Tenant("acme").SetPaused(t.Context(), true))
 	h.click(".tabs a")
@@ -44,12 +49,17 @@ func TestConsoleOffersNoSettingsForDeadLetters(t *testing.T) {
 	h.gone("[data-resume-tenant]")
 
 	h.open("/write/#/queues/hooks-dead?tenant=globex")
-	must(h.dead.Tenant("acme").Purge(t.Context(), recipes.JobFailed))(t)
+	must(h.dead.Tenant("acme").Cancel(t.Context()))(t)
 	h.click("[data-purge]")
 	h.confirm()
 	h.shows(".summary", "Whole queue: 0 jobs")
 	h.offersNo(settings)
+	h.reload()
+	h.shows(".note", "No job or worker is at this path")
+	h.shows(".tenant", "0 jobs")
+	h.offersNo(settings)
 
+	h.add("acme", 1, 0)
 	h.open("/write/#/queues/hooks?tenant=globex")
 	h.click("[data-delete-tenant]")
 	h.shows(".toast.bad", "Nothing was deleted")

@@ -9,18 +9,17 @@ import (
 
 // assignment is the input from which Assign makes a plan.
 type assignment struct {
-	among  []member
-	lists  map[digest]*List
-	legacy bool
+	among []member
+	lists map[digest]*List
 }
 
 func (a assignment) equal(b assignment) bool {
-	return a.legacy == b.legacy && slices.Equal(a.among, b.among) && maps.Equal(a.lists, b.lists)
+	return slices.Equal(a.among, b.among) && maps.Equal(a.lists, b.lists)
 }
 
 // newAssignment returns the assignment among the given members.
 func (s *state) newAssignment(among []member) assignment {
-	a := assignment{among: among, lists: map[digest]*List{}, legacy: s.legacy}
+	a := assignment{among: among, lists: map[digest]*List{}}
 	for _, m := range among {
 		if l := s.known[m.list]; l != nil && m.run != "" {
 			a.lists[m.list] = l
@@ -38,35 +37,29 @@ func (a assignment) plan(assign func(members, items []string) map[string]string)
 	for _, share := range a.shares() {
 		var ids []string
 		for _, m := range a.among {
-			if slices.Contains(share.lists, m.list) {
+			if m.run == "" || slices.Contains(share.lists, m.list) { // kazoo does not say which shards it has
 				ids = append(ids, m.id)
 			}
 		}
 		owners := assign(slices.Compact(ids), slices.Clone(a.shortest(share.lists).names))
 		for _, item := range share.items {
-			// Beside members that follow no plan, a shard can be in several shares.
-			if id, taken := owners[item], plan[item] != nil; id != "" && (!taken || a.follows(id)) {
+			plan[item] = nil
+			if id := owners[item]; id != "" {
 				plan[item] = []string{id}
-			} else if !taken {
-				plan[item] = nil
 			}
 		}
 	}
 	return plan
 }
 
-// shortest returns the shortest of the given lists, of which one must be known.
+// shortest returns the shortest of the given lists.
 func (a assignment) shortest(lists []digest) (shortest *List) {
 	for _, d := range lists {
-		if l := a.lists[d]; l != nil && (shortest == nil || len(l.names) < len(shortest.names)) {
+		if l := a.lists[d]; shortest == nil || len(l.names) < len(shortest.names) {
 			shortest = l
 		}
 	}
 	return shortest
-}
-
-func (a assignment) follows(id string) bool {
-	return slices.ContainsFunc(a.among, func(m member) bool { return m.id == id && m.run != "" })
 }
 
 // share is a set of shards, to be divided among the members that have one of
@@ -78,14 +71,6 @@ type share struct {
 
 func (a assignment) shares() (shares []share) {
 	digests := slices.Sorted(maps.Keys(a.lists))
-	if a.legacy {
-		// Members that follow no plan divide their list among those who publish
-		// the same digest or none. Only the same division leaves no shard out.
-		for _, d := range digests {
-			shares = append(shares, share{[]digest{d, 0}, a.lists[d].names})
-		}
-		return shares
-	}
 	var items []string
 	for _, l := range a.lists {
 		items = append(items, l.names...)

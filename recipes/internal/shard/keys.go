@@ -42,15 +42,7 @@ func (s *state) nextKeys(planned bool) keyRecord {
 	if s.known[k.list] == nil {
 		return keyRecord{next: oldest}
 	}
-	// A member that follows no plan cannot say what its list contains, so it
-	// can only keep the stored list in effect.
-	objects := func(m member) bool {
-		if m.run == "" {
-			return m.list == k.list
-		}
-		return m.list != oldest && s.seats[m.run].Leaving == 0
-	}
-	if planned && oldest != k.list && !slices.ContainsFunc(s.members, objects) {
+	if planned && oldest != k.list && !slices.ContainsFunc(s.staying(), func(m member) bool { return m.list != oldest }) {
 		k.next = oldest
 	}
 	return k

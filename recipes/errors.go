@@ -21,6 +21,9 @@ var (
 	// context.DeadlineExceeded if the lease's time is up, ErrMismatch if
 	// someone has overwritten the lease's data, and zk.ErrNoAuth if an ACL
 	// prevents the holder from checking who holds the lease now.
+	//
+	// Partitioner.Do also returns ErrLost, without a cause, for a request that
+	// is still running when its shard is saved.
 	ErrLost = fault.ErrLost // "recipes: lock or leadership lost"
 
 	// ErrReleased means that a Held, such as a lock or a leadership, has ended

@@ -32,6 +32,10 @@ import (
 //
 // # Ownership
 //
+// A shard always goes through the same steps on an instance: lock, load, serve,
+// drain, save, unlock. In the drain, Do rejects new requests, and the running ones
+// finish. The save is whatever your function does once its context is canceled.
+//
 // The instance that has been in the group longest is elected to decide where the
 // shards should live. It makes a plan with its own [Partitioner.Assign] or
 // [Partitioner.Planner], and stores the plan in the tree for all instances to
@@ -52,10 +56,12 @@ import (
 // list, and an added shard starts as soon as one instance has it.
 //
 // All instances map keys by a list that is stored with the plan. The stored list
-// changes once all running instances have the same new one. The keys that move
-// to another shard are then not served until every holder of a shard has
-// acknowledged the change or has lost its lock, so that a key never has two
-// owners. The other keys are served throughout.
+// changes once all running instances have the same new one. All shards that have
+// served a hashed key then restart together: they are drained, saved, locked and
+// loaded again. A key moves to another shard only after all of them are saved or
+// have lost their locks, so it never has two owners. Any other shard restarts at
+// its first hashed key, so that the fencing token of a hashed key never goes down.
+// A shard that is addressed only by its name does not restart.
 //
 // # Cost
 //
@@ -87,9 +93,10 @@ import (
 // that lock.
 //
 // Programs that use kazoo can take part if both sides assign shards in the same
-// way. To match kazoo's default, set Assign to [Deal]. Such a program follows no
-// plan. While one is in the group, Assign makes the plan even if there is a
-// Planner, and a key can have two owners if the lists of shards differ.
+// way. To match kazoo's default, set Assign to [Deal], and give kazoo a set of
+// strings, because it sorts integers as numbers. Such a program follows no plan.
+// While one is in the group, Assign makes the plan even if there is a Planner. If
+// the lists of shards then differ, a key can have two owners, and a shard none.
 type Partitioner struct {
 	_ noCopy
 
@@ -119,7 +126,8 @@ type Partitioner struct {
 	// it calls Assign once for each set of shards that the same instances have.
 	// Each call gets the IDs of those instances and the whole list of one of
 	// them, but its result counts only for the shards in the set. If Assign
-	// panics, Run panics with the same value.
+	// panics, Run panics with the same value. With Retry, the panic is logged
+	// instead, the last plan stays in effect, and Assign is called again.
 	Assign func(members, items []string) map[string]string
 
 	// Planner, if not nil, makes the plan instead of Assign. [Even] suits most
@@ -143,9 +151,9 @@ type Partitioner struct {
 	Data string
 
 	// Load, if not nil, is called under a shard's lock, before Do serves the
-	// shard. Its context is canceled if the shard is lost or moves. If Load
-	// returns nil, the function passed to Run is always called next, so that
-	// function can free what Load has set up.
+	// shard. Its context is canceled if the shard is lost or moves, but has no
+	// deadline, so add your own. If Load returns nil, the function passed to Run
+	// is always called next, so that function can free what Load has set up.
 	//
 	// If Load returns an error, the shard is released. With a Planner, the error
 	// is logged and reported in [Fleet.Failed], and Load is retried after a
@@ -164,8 +172,8 @@ type Partitioner struct {
 	//
 	// An instance that keeps joining and leaving gets no shards for a while, also
 	// with a Planner. A stay in the group counts as short if it lasts less than
-	// ten times Quiet. After two short stays in a row, an instance is left out
-	// until it has been in the group for ten times Quiet without a break.
+	// ten times Quiet plus a session timeout. After two short stays in a row, an
+	// instance is left out until it has been in the group for that long.
 	Quiet time.Duration
 
 	// Retry keeps the failure of one shard from ending Run. If Retry is nil,
@@ -183,11 +191,10 @@ type Partitioner struct {
 
 	mu       sync.Mutex // guards the fields below
 	running  bool
-	instance *shard.Instance // nil unless Run has joined the group
-	fleet    *fleetCopy      // nil unless Fleet has been called since the last change
-	list     *shard.List     // nil before the first use
-	replaced bool            // list was set by SetItems, so Items is ignored
-	owned    map[string]*shardOwnership
+	table    *shardTable // nil unless Run has joined the group
+	fleet    *fleetCopy  // nil unless Fleet has been called since the last change
+	list     *shard.List // nil before the first use
+	replaced bool        // list was set by SetItems, so Items is ignored
 }
 
 // NewPartitioner returns a Partitioner for the instance with the given ID,
@@ -269,19 +276,18 @@ func (p *Partitioner) SetItems(items []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.list, p.replaced = list, true
-	if p.instance != nil {
-		p.instance.SetList(list)
+	if p.table != nil {
+		p.table.in.SetList(list)
 	}
 	return nil
 }
 
-// current returns the list of shards, and the instance if Run has joined the
-// group.
-func (p *Partitioner) current() (*shard.List, *shard.Instance, error) {
+// current returns the list of shards, and the table if Run has joined the group.
+func (p *Partitioner) current() (*shard.List, *shardTable, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	list, err := p.listLocked()
-	return list, p.instance, err
+	return list, p.table, err
 }
 
 func (p *Partitioner) listLocked() (_ *shard.List, err error) {
@@ -299,6 +305,12 @@ func (p *Partitioner) layout() *shard.Layout {
 // working on. It leaves out the shards that are still loading.
 func (p *Partitioner) Owned() []string {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.Sorted(maps.Keys(p.owned))
+	s := p.table
+	p.mu.Unlock()
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.owned))
 }

@@ -5,6 +5,7 @@ package recipes
 import (
 	"cmp"
 	"context"
+	"hash/crc32"
 	"maps"
 	"slices"
 )
@@ -18,20 +19,27 @@ import (
 //
 // If Load fails, Even moves the shard to an instance on which it has not failed.
 // A shard that has failed on all instances is tried again once [Fleet.Failed] no
-// longer lists one of them. While Fleet.Failed lists an instance for three shards
-// that others have loaded, Even avoids giving that instance more shards.
+// longer lists one of them. Even avoids giving more shards to an instance that is
+// listed for three shards that others may be able to load, and to an instance that
+// has yet to load its first shard. Shards that keep failing count against the
+// limit when Even balances, except for one, and one more for every hundred shards.
 //
 // Even also works on a part of a Fleet. To balance within a zone, or around
 // pinned shards, call it from your own Planner with fewer Items or Hosts.
 func Even(moves int) func(context.Context, Fleet) (Plan, error) {
-	return func(_ context.Context, f Fleet) (Plan, error) {
-		e := newEvenPlan(f, max(moves, 1))
+	return func(ctx context.Context, f Fleet) (Plan, error) {
+		path, _ := ctx.Value(groupPath{}).(string)
+		e := newEvenPlan(f, max(moves, 1), path)
 		e.place()
 		e.drain()
 		e.balance()
 		return e.plan, nil
 	}
 }
+
+// groupPath is the key under which a Planner's context has the group's path. Even
+// breaks ties by it, so that small groups do not all prefer the same instances.
+type groupPath struct{}
 
 // suspectFailures is how many shards an instance must fail to load before Even
 // blames the instance rather than the shards.
@@ -42,18 +50,21 @@ type evenPlan struct {
 	fleet   Fleet
 	plan    Plan
 	hosts   map[string]*evenHost
-	staying []*evenHost // sorted by ID
+	staying []*evenHost // in the order in which they win a tie
 	budget  int         // how many more shards may start to move
+	failing int         // how many shards are unserved, and not on their way
 }
 
 type evenHost struct {
 	Host
 	id       string
 	items    []string // its shards in the plan
-	failures int      // how many shards it has failed to load, although another instance has not
+	failures int      // how many shards it has failed to load, unless they fail on others too
+	serves   bool     // it serves a shard
+	loads    bool     // a shard of the last plan is still on its way to it
 }
 
-func newEvenPlan(f Fleet, moves int) *evenPlan {
+func newEvenPlan(f Fleet, moves int, path string) *evenPlan {
 	e := &evenPlan{fleet: f, plan: make(Plan, len(f.Items)), hosts: map[string]*evenHost{}, budget: moves}
 	for _, id := range slices.Sorted(maps.Keys(f.Hosts)) {
 		h := &evenHost{Host: f.Hosts[id], id: id}
@@ -62,9 +73,23 @@ func newEvenPlan(f Fleet, moves int) *evenPlan {
 			e.staying = append(e.staying, h)
 		}
 	}
+	if len(e.staying) > 0 {
+		n := crc32.ChecksumIEEE([]byte(path)) % uint32(len(e.staying))
+		e.staying = slices.Concat(e.staying[n:], e.staying[:n])
+	}
+	for _, id := range f.Serving {
+		if h := e.hosts[id]; h != nil {
+			h.serves = true
+		}
+	}
+	for _, item := range f.Items {
+		if h := e.hosts[f.Plan.Owner(item)]; h != nil && e.arriving(item, h) {
+			h.loads = true
+		}
+	}
 	for item, ids := range f.Failed {
 		for _, id := range ids {
-			if server := f.Serving[item]; e.hosts[id] != nil && server != "" && server != id {
+			if server := f.Serving[item]; e.hosts[id] != nil && server != id && (server != "" || len(ids) == 1) {
 				e.hosts[id].failures++
 			}
 		}
@@ -80,7 +105,7 @@ func (h *evenHost) has(item string) bool {
 // These are the ranks of an instance as a home for a shard, the best first.
 const (
 	healthy = iota
-	suspect // it fails to load other shards
+	suspect // it fails to load other shards, or has yet to load its first
 	failed  // it has failed to load this shard
 	unable  // it does not have the shard in its list
 )
@@ -91,7 +116,7 @@ func (e *evenPlan) rank(h *evenHost, item string) int {
 		return unable
 	case slices.Contains(e.fleet.Failed[item], h.id):
 		return failed
-	case h.failures >= suspectFailures:
+	case h.failures >= suspectFailures, h.loads && !h.serves:
 		return suspect
 	}
 	return healthy
@@ -117,7 +142,7 @@ func (e *evenPlan) give(item string, to *evenHost) {
 }
 
 // arriving reports whether a shard is on its way to h. A shard that fails there
-// is not, because it would use up one of the moves forever.
+// is not, or it would keep the shards of a leaving instance from moving.
 func (e *evenPlan) arriving(item string, h *evenHost) bool {
 	f := e.fleet
 	return f.Serving[item] != h.id && f.Retrying[item] != h.id && !slices.Contains(f.Failed[item], h.id)
@@ -150,6 +175,8 @@ func (e *evenPlan) keep(item string, h *evenHost) {
 	e.give(item, h)
 	if e.arriving(item, h) {
 		e.budget--
+	} else if e.fleet.Serving[item] != h.id {
+		e.failing++
 	}
 }
 
@@ -167,8 +194,11 @@ func (e *evenPlan) drain() {
 	}
 }
 
-// balance moves shards from the fullest instances to the emptiest.
+// balance moves shards from the fullest instances to the emptiest. These moves
+// can wait, and may be why shards are failing, so such shards use up the budget.
+// A few are exempt, or one corrupt shard could stop all balancing permanently.
 func (e *evenPlan) balance() {
+	e.budget -= max(0, e.failing-1-len(e.fleet.Items)/100)
 	for e.budget > 0 && e.moveOne() {
 		e.budget--
 	}

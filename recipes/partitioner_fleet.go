@@ -35,7 +35,8 @@ type Fleet struct {
 	// Failed lists, for each shard, the instances on which Load has failed
 	// recently. An instance is listed for 5 s after its first failure, and for
 	// twice as long after each further one, up to a minute. The backoff of Retry
-	// is added to that.
+	// is added to that, and 20 times the duration of the failed Load, up to ten
+	// minutes.
 	Failed map[string][]string
 
 	// Retrying maps a shard to the ID of its planned owner, if the shard has
@@ -74,12 +75,12 @@ type fleetCopy struct {
 func (p *Partitioner) Fleet() (Fleet, <-chan struct{}) {
 	p.mu.Lock()
 	if p.fleet == nil {
-		in := p.instance
+		table := p.table
 		p.fleet = &fleetCopy{changed: make(chan struct{}), get: sync.OnceValue(func() Fleet {
-			if in == nil {
+			if table == nil {
 				return Fleet{}
 			}
-			return fleetOf(in.Fleet())
+			return fleetOf(table.in.Fleet())
 		})}
 	}
 	f := p.fleet

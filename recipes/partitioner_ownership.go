@@ -4,67 +4,131 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"log/slog"
-	"sync"
 	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/util/wait"
+	"github.com/zk/zk/recipes/internal/call"
+	"github.com/zk/zk/recipes/internal/shard"
 )
 
-// shardOwnership represents one period during which this instance holds a
-// shard's lock. It enforces the order of a handover to the next owner: first
-// Partitioner.Do rejects new calls, then the running calls finish, and only
-// then is the context of the shard's function (the one passed to Run) canceled.
-type shardOwnership struct {
-	held    *Held
-	ctx     context.Context         // passed to the shard's function; also cancels calls of Do
-	end     context.CancelCauseFunc // begins the handover
-	ending  context.Context         // canceled when the handover begins
-	stopped chan struct{}           // closed when handOver has returned
-	unwatch func()                  // stops warnIfStuck; set before stopped is closed
+// These are causes with which a shard's context is canceled.
+var (
+	errMoved   = errors.New("recipes: the item is another member's now")
+	errRestart = errors.New("recipes: the item restarts because the list of items has changed")
+)
 
-	mu     sync.Mutex // guards closed, and additions to calls
-	closed bool       // new calls of Do are rejected
-	calls  sync.WaitGroup
+const (
+	// callGrace is how long the save waits for calls of Do that were canceled. It
+	// must not wait forever, or one hung request would cost the shard's state.
+	callGrace = 2 * time.Second
+
+	// slowHandover is how long a handover may take before its shard is recorded
+	// as unserved. A quicker handover is not worth a write.
+	slowHandover = time.Second
+)
+
+// shardOwnership is one pass through a shard's life cycle: lock, load, serve,
+// drain, save, unlock.
+type shardOwnership struct {
+	table  *shardTable
+	item   string
+	held   *Held // for the calls of Do
+	keeper *shard.Keeper
+
+	end      context.CancelCauseFunc // begins the drain
+	draining context.Context         // canceled when the drain begins
+	overdue  context.Context         // cancels the calls of Do
+	saving   context.Context         // passed to Load and to the shard's function; canceled to begin the save
+	unwatch  func()                  // stops warnIfStuck; set before saving is canceled
+
+	calls   int           // the running calls of Do, plus one until the drain begins; guarded by table.mu
+	drained chan struct{} // closed when calls reaches zero
 }
 
-// beginOwnership begins a period of ownership. The shard's handover begins when
-// ctx is canceled.
-func beginOwnership(ctx context.Context, item string, h *Held, log *slog.Logger) *shardOwnership {
-	t := &shardOwnership{held: h, stopped: make(chan struct{})}
-	t.ending, t.end = context.WithCancelCause(ctx)
-	var cancel context.CancelCauseFunc
-	t.ctx, cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	context.AfterFunc(t.ending, func() {
-		t.unwatch = warnIfStuck(log, item, h.Session().Timeout())
-		t.handOver(cancel)
-	})
-	go t.obeyRevoke()
+// begin begins the life cycle of a shard whose lock h is held. The drain begins
+// at the latest when ctx is canceled. Call finish before releasing the lock.
+func (s *shardTable) begin(ctx context.Context, item string, h *Held) *shardOwnership {
+	t := &shardOwnership{table: s, item: item, calls: 1, drained: make(chan struct{})}
+	var interrupt, save context.CancelCauseFunc
+	t.draining, t.end = context.WithCancelCause(ctx)
+	t.saving, save = context.WithCancelCause(context.WithoutCancel(ctx))
+	t.overdue, interrupt = context.WithCancelCause(t.saving)
+	t.held = &Held{core: h.core, revoked: t.draining.Done()}
+	t.keeper = s.in.NewKeeper(h.Token(), func() { t.end(errRestart) })
+	go func() {
+		select {
+		case <-h.Revoked(): // Revoke overwrites the lock's data, where others look up the owner
+			t.end(errMoved)
+		case <-t.draining.Done():
+		}
+		cause, timeout := context.Cause(t.draining), h.Session().Timeout()
+		t.unwatch = warnIfStuck(s.log, item, timeout)
+		t.leave()
+		defer time.AfterFunc(timeout, func() { interrupt(cause) }).Stop()
+		select {
+		case <-t.drained:
+		case <-h.Lost():
+		case <-time.After(timeout + callGrace):
+		}
+		save(cause)
+	}()
 	return t
 }
 
-// addOwnership makes Do accept calls for a shard.
-func (p *Partitioner) addOwnership(item string, t *shardOwnership) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.owned == nil {
-		p.owned = map[string]*shardOwnership{}
+// serve lets Do use the shard.
+func (t *shardOwnership) serve() {
+	t.table.mu.Lock()
+	defer t.table.mu.Unlock()
+	t.table.owned[t.item] = t
+}
+
+// leave ends a call that the table has admitted.
+func (t *shardOwnership) leave() {
+	t.table.mu.Lock()
+	defer t.table.mu.Unlock()
+	if t.calls--; t.calls == 0 {
+		close(t.drained)
 	}
-	p.owned[item] = t
 }
 
-// drain begins the shard's handover if it has not begun yet, and waits until no
-// call of Do uses the shard any more.
-func (t *shardOwnership) drain() {
+// finish ends the life cycle after the user's functions have returned. It waits
+// until no call of Do uses the shard any more.
+func (t *shardOwnership) finish() {
 	t.end(errMoved)
-	<-t.stopped
+	<-t.saving.Done()
+	t.keeper.Saved() // the gate waits for a hung call only if its key moves
+	<-t.drained
+	t.unwatch()
+	t.table.mu.Lock()
+	defer t.table.mu.Unlock()
+	delete(t.table.owned, t.item)
 }
 
-// endOwnership drains the shard, and removes it from p.owned.
-func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
-	t.drain()
-	t.unwatch()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.owned, item)
+// advertise records in the lock of a loaded shard whether Do admits requests,
+// until ctx is done. The lock's data is all that other processes know about that.
+// loading says whether that data still calls the shard unserved.
+func (t *shardOwnership) advertise(ctx context.Context, loading bool) {
+	write := func(ctx context.Context, unserved bool, version int32) {
+		for attempt := 0; ; attempt++ {
+			_, err := t.held.Fenced().Set(ctx, t.held.Path(), t.table.in.LockData(unserved), version)
+			if err == nil || ctx.Err() != nil || !t.held.Valid() || errors.Is(err, zk.ErrBadVersion) {
+				return
+			}
+			if attempt == 0 && !errors.Is(err, ErrLost) {
+				t.table.log.Warn("cannot record whether a shard is served; retrying", "shard", t.item, "err", err)
+			}
+			call.RetryBackoff.Wait(ctx, attempt) // the error is ignored, because the next Set reports a canceled ctx
+		}
+	}
+	if loading {
+		write(t.draining, false, 0) // the version keeps the write from erasing a revocation
+	}
+	if <-t.draining.Done(); wait.Sleep(ctx, slowHandover) {
+		write(ctx, true, zk.AnyVersion)
+	}
 }
 
 // warnIfStuck logs a warning if a shard's handover takes longer than limit.
@@ -86,43 +150,3 @@ func warnIfStuck(log *slog.Logger, item string, limit time.Duration) (ended func
 		}
 	}
 }
-
-// obeyRevoke gives up the shard if its lock is revoked, because Revoke
-// overwrites the lock's data, where other instances look up who the owner
-// is.
-func (t *shardOwnership) obeyRevoke() {
-	select {
-	case <-t.held.Revoked():
-		t.end(errMoved)
-	case <-t.ending.Done():
-	}
-}
-
-// handOver rejects new calls of Do, waits for the running calls, and then
-// cancels t.ctx to stop the shard's function. It cancels t.ctx earlier if the
-// lock is lost, or if the calls take longer than a session timeout.
-func (t *shardOwnership) handOver(cancel context.CancelCauseFunc) {
-	defer close(t.stopped)
-	stop := func() { cancel(context.Cause(t.ending)) }
-	defer stop()
-	defer time.AfterFunc(t.held.Session().Timeout(), stop).Stop()
-	defer context.AfterFunc(t.held.core.Grant.Context(), stop)()
-	t.mu.Lock()
-	t.closed = true
-	t.mu.Unlock()
-	t.calls.Wait()
-}
-
-// enter reports whether a call of Do may use the shard. If it returns true, the
-// caller must call leave when it is done.
-func (t *shardOwnership) enter() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed || !t.held.Valid() {
-		return false
-	}
-	t.calls.Add(1)
-	return true
-}
-
-func (t *shardOwnership) leave() { t.calls.Done() }

@@ -10,9 +10,11 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/jobrun"
 	"github.com/zk/zk/recipes/internal/shard"
 )
 
@@ -26,13 +28,13 @@ import (
 //
 //   - The context is canceled if the shard's lock is lost, because the session
 //     was lost or an operator intervened. Run then acquires the lock again.
-//   - It is canceled if the shard is assigned to another instance, or if the
-//     context passed to Run is canceled. In both cases, Run first lets the
-//     running calls of [Partitioner.Do] for that shard finish.
+//   - It is canceled if the shard is assigned to another instance, if it restarts
+//     because the list of shards has changed, or if the context passed to Run is
+//     canceled. In these cases, Run first drains the shard; see [Partitioner.Do].
 //
 // If your function returns nil while its shard is still assigned to this
 // instance, the instance keeps the shard. Run calls the function again for that
-// shard only after losing the shard's lock and acquiring it again. If handing
+// shard only after a restart or a loss of the shard's lock. If handing
 // over a shard takes longer than a session timeout, Run logs a warning that
 // names the shard.
 //
@@ -48,6 +50,10 @@ import (
 // for the other shards. Run returns only after all calls of your function have
 // returned. By then, Run has either released the shards and left the group, or
 // continues to do so in the background.
+//
+// While Run is stopping on a member, [zk.Member.Shutdown] on the other members
+// keeps the quorum, so that your function can save its shard. Shutdown gives up
+// on a Run that has been stopping for two session timeouts plus 7 s.
 //
 // # Errors
 //
@@ -81,7 +87,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	if own == nil {
 		return fault.BadArgument("partition", p.Path, "nil function")
 	}
-	cfg, err := p.config()
+	cfg, err := p.config(s)
 	if err != nil {
 		return err
 	}
@@ -89,7 +95,11 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	if err != nil {
 		return err
 	}
-	defer p.setInstance(nil)
+	defer p.setTable(nil)
+	// The wait for the plan and the drain can each take a session timeout.
+	saving, stop := call.WithGrace(ctx, 2*s.Timeout()+callGrace)
+	defer stop()
+	defer jobrun.AnnounceJobs(ctx, saving, s, func() bool { return len(p.Owned()) > 0 })()
 	in := shard.NewInstance(cfg, s, list)
 	following, unfollow, err := p.follow(ctx, in)
 	if err != nil {
@@ -107,15 +117,16 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	if err := in.Join(joining); err != nil {
 		return cmp.Or(context.Cause(following), fault.PreferContextError(ctx, err))
 	}
-	p.setInstance(in)
-	return newWorkers(ctx, p, in, s, own).run(ctx, following)
+	f := newWorkers(ctx, p, in, s, own)
+	p.setTable(f.table)
+	return f.run(ctx, following)
 }
 
 // config validates p's settings, and fills in their defaults.
-func (p *Partitioner) config() (shard.Config, error) {
+func (p *Partitioner) config(s *zk.Session) (shard.Config, error) {
 	cfg := shard.Config{
 		Session: p.Session, Layout: p.layout(), Path: p.Path, ID: p.ID, Addr: p.Addr, Data: p.Data,
-		Quiet: cmp.Or(p.Quiet, time.Second), Assign: p.Assign,
+		Quiet: cmp.Or(p.Quiet, time.Second), Assign: p.Assign, Retry: p.Retry != nil,
 		Limits: &call.LimitWaiter{Src: p.Session, Warning: "no room to own shards", About: slog.String("path", p.Path)},
 	}
 	if cfg.Assign == nil {
@@ -123,7 +134,7 @@ func (p *Partitioner) config() (shard.Config, error) {
 	}
 	if planner := p.Planner; planner != nil {
 		cfg.Planner = func(ctx context.Context, f shard.Fleet) (map[string][]string, error) {
-			return planner(ctx, fleetOf(f))
+			return planner(context.WithValue(ctx, groupPath{}, s.FullPath(p.Path)), fleetOf(f))
 		}
 	}
 	switch {
@@ -151,13 +162,13 @@ func (p *Partitioner) begin() (*shard.List, error) {
 	return list, err
 }
 
-// setInstance records that Run has joined the group or, if in is nil, that Run
+// setTable records that Run has joined the group or, if table is nil, that Run
 // is returning.
-func (p *Partitioner) setInstance(in *shard.Instance) {
+func (p *Partitioner) setTable(table *shardTable) {
 	p.mu.Lock()
-	p.instance, p.running = in, in != nil
-	if in != nil {
-		in.SetList(p.list) // in case SetItems was called in the meantime
+	p.table, p.running = table, table != nil
+	if table != nil {
+		table.in.SetList(p.list) // in case SetItems was called in the meantime
 	}
 	p.mu.Unlock()
 	p.fleetChanged()

@@ -58,15 +58,20 @@ type outage struct {
 	unserved bool
 }
 
+// at returns the debt at a later time, if the shard's state has not changed.
+func (o outage) at(now time.Time) time.Duration {
+	if o.unserved {
+		return min(o.debt+now.Sub(o.asOf), 2*outageLimit)
+	}
+	return o.debt - min(now.Sub(o.asOf), o.debt)
+}
+
 // Sample records a shard's current state. If the last sample found the other
 // state, nothing is known about the time in between, so the debt stays as it is.
 func (o Outages) Sample(shard string, unserved bool, now time.Time) {
 	last := o[shard]
-	switch {
-	case unserved && last.unserved:
-		last.debt = min(last.debt+now.Sub(last.asOf), 2*outageLimit)
-	case !unserved && !last.unserved:
-		last.debt -= min(now.Sub(last.asOf), last.debt)
+	if unserved == last.unserved {
+		last.debt = last.at(now)
 	}
 	if o[shard] = (outage{last.debt, now, unserved}); !unserved && last.debt == 0 {
 		delete(o, shard)
@@ -83,8 +88,10 @@ func (o Outages) Change(shard string, unserved bool, now time.Time) {
 // changed its state since its last sample.
 func (o Outages) Lasting(now time.Time) (shards []string) {
 	for shard, last := range o {
-		if o.Sample(shard, last.unserved, now); o[shard].debt >= outageLimit {
+		if debt := last.at(now); debt >= outageLimit {
 			shards = append(shards, shard)
+		} else if debt == 0 && !last.unserved {
+			delete(o, shard)
 		}
 	}
 	return shards

@@ -114,7 +114,7 @@ type keyInstance struct {
 	stop   context.CancelFunc
 	done   chan struct{}
 	listed sync.Map // has the shards that were ever in its list
-	loaded sync.Map // has each *recipes.Held under which Load has succeeded
+	loaded sync.Map // has each token under which Load has succeeded
 }
 
 func (r *run) keysPart() part {
@@ -137,12 +137,12 @@ func (r *run) keysPart() part {
 func TestKeysHaveOneOwner(t *testing.T) {
 	t.Parallel()
 	testsize.Search(t, seedsOf(*seeds, testsize.Scale(2, 8, 8)), func(t *testing.T, seed uint64) {
-		synctest.Test(t, func(t *testing.T) { withRun(t, shaped(seed), (*run).playKeys) })
+		synctest.Test(t, func(t *testing.T) { withRun(t, shaped(seed), func(r *run) { r.playAlone(r.keysPart()) }) })
 	})
 }
 
-func (r *run) playKeys() {
-	p := r.keysPart()
+// playAlone runs and checks only one part.
+func (r *run) playAlone(p part) {
 	for client := range p.clients + int(r.seed%4) {
 		r.work.Go(func() { p.work(client, rand.New(rand.NewPCG(r.seed, uint64(100+client)))) })
 	}
@@ -169,19 +169,23 @@ func (k *keyService) troubled(n int) bool { return k.ctx.Err() == nil && rand.In
 
 func (k *keyService) changeLists(random *rand.Rand) {
 	for k.idle(random, 10_000) {
-		var list []string
-		for _, n := range random.Perm(8)[:2+random.IntN(5)] {
-			list = append(list, fmt.Sprint("s", n))
-		}
+		list := someShards(random)
 		k.h.note("the shards of %s are now %v", keysPath, list)
 		k.list.Store(&list)
 	}
 }
 
+func someShards(random *rand.Rand) (list []string) {
+	for _, n := range random.Perm(8)[:2+random.IntN(5)] {
+		list = append(list, fmt.Sprint("s", n))
+	}
+	return list
+}
+
 // anyProcess returns a member or a client, or nil.
-func (k *keyService) anyProcess(random *rand.Rand) process {
-	if m := k.c.Member(oneOf(random, k.members()...)); m != nil {
-		return k.orRemote(m, random)
+func (r *run) anyProcess(random *rand.Rand) process {
+	if m := r.c.Member(oneOf(random, r.members()...)); m != nil {
+		return r.orRemote(m, random)
 	}
 	return nil
 }
@@ -296,7 +300,7 @@ func (k *keyService) load(in *keyInstance, n int) func(context.Context, string, 
 		if k.troubled(n) {
 			return errShard
 		}
-		in.loaded.Store(h, true)
+		in.loaded.Store(h.Token(), true)
 		return nil
 	}
 }
@@ -328,7 +332,7 @@ func (k *keyService) unreliable(good planner) planner {
 // few calls take longer than a session timeout, and ignore their context.
 func (k *keyService) serve(ctx context.Context, in *keyInstance, key string, effect func(shard string)) error {
 	return in.Do(ctx, key, func(_ context.Context, shard string, h *recipes.Held) error {
-		if _, ok := in.loaded.Load(h); !ok && in.Load != nil {
+		if _, ok := in.loaded.Load(h.Token()); !ok && in.Load != nil {
 			k.t.Errorf("%s serves %s before it has loaded it", in.Addr, shard)
 		}
 		c := &keyCall{key, shard, in.Addr, h.Token(), h.Valid}

@@ -82,15 +82,15 @@ func TestRolloutOfAListGivesEachKeyOneOwner(t *testing.T) {
 	}
 }
 
-// A request for a key that moves holds up only the keys that move, even if the
-// elected instance dies between its two writes.
+// A request for a key that moves holds up only its own shard and the keys that
+// move, even if the elected instance dies between its two writes.
 func TestKeysWaitForRunningRequests(t *testing.T) {
 	onCrew(t, even(4), func(t *testing.T, ctx context.Context, c *crew) {
 		moving, staying := keysBetween(t, ctx, c.c.Member(0), 4, 8)
 		a, b, d := c.start("a", 4), c.start("b", 4), c.start("d", 4)
 		time.Sleep(2 * time.Second)
 		key := moving[slices.IndexFunc(moving, func(key string) bool { return ownerOf(t, ctx, b, key).ID == "b" })]
-		finish := make(chan struct{})
+		hung, finish := ownerOf(t, ctx, b, key).Item, make(chan struct{})
 		canceled := make(chan struct{})
 		served := started(1, func(int) error {
 			return b.Do(ctx, key, func(ctx context.Context, _ string, _ *recipes.Held) error {
@@ -112,12 +112,12 @@ func TestKeysWaitForRunningRequests(t *testing.T) {
 			t.Errorf("%s is served under %q beside the running request, want it to wait, and a warning", key, got)
 		}
 		for _, key := range staying {
-			if got := servers(ctx, key, b, d); len(got) != 1 {
+			if got := servers(ctx, key, b, d); len(got) != 1 && ownerOf(t, ctx, b, key).Item != hung {
 				t.Errorf("%s does not move and is served under %q, want one shard", key, got)
 			}
 		}
 		close(finish)
-		must(t, <-served)
+		wants(t, <-served, recipes.ErrLost)
 		time.Sleep(100 * time.Millisecond)
 		if got := servers(ctx, key, b, d); len(got) != 1 || slices.Contains(itemNames(4), got[0]) {
 			t.Errorf("%s is served under %q, want one of the new shards", key, got)

@@ -560,7 +560,7 @@ func TestDealLeavesNoShardOutBesideAFlappingInstance(t *testing.T) {
 		c.start("c", 12)
 		c.start("d", 12)
 		c.shares(3*time.Second, 0, 4, 4, 4)
-		c.shares(10*time.Second, 3, 3, 3, 3)
+		c.shares(10*time.Second+shardTimeout, 3, 3, 3, 3)
 	})
 }
 

@@ -60,7 +60,7 @@ func TestPartitionerAssignsWhileAnInstanceFlaps(t *testing.T) {
 				flapping.Wait()
 				c := w.instance("c") // it has recovered
 				defer runShards(t, ctx, c, keepItem)()
-				w.owns(c, 11200*time.Millisecond, len(shareOf("c", "a")))
+				w.owns(c, shardTimeout+11200*time.Millisecond, len(shareOf("c", "a")))
 			})
 		})
 	}

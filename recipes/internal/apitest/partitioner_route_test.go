@@ -84,15 +84,15 @@ func TestPartitionerKeys(t *testing.T) {
 	})
 }
 
-// Owner names the holder of the lock, even if that is of an earlier release.
+// Owner names the holder of the lock, even if that follows no plan.
 func TestPartitionerOwner(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		seat := join(t, ctx, &recipes.Group{Session: sc.s[1], Path: "/shards/party", Layout: recipes.Shallow}, "old", "old")
 		lock := &recipes.Lock{Session: sc.s[1], Path: "/shards/locks/a", Layout: recipes.Kazoo}
 		old := acquire(t, ctx, lock)
 		p, router := routable(sc.s[0], "new", []string{"a"}), routable(sc.s[1], "router", []string{"a"})
+		p.Assign = recipes.Deal // which gives the shard to "new"
 		defer runShards(t, ctx, p, keepItem)()
-		must(t, seat.Set(ctx, []byte("old items:1")))
 		eventually(t, "the new one does not wait", func() bool { return len(listContenders(t, ctx, lock)) == 2 })
 		if o := ownerOf(t, ctx, router, "key"); o != (recipes.Owner{Item: "a", ID: "old", Token: old.Token()}) {
 			t.Errorf(`got %+v, want shard a of "old", with its token`, o)

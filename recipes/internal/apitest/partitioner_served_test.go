@@ -43,9 +43,13 @@ func TestStuckHandoverCountsAsUnserved(t *testing.T) {
 				}
 				time.Sleep(40 * time.Second)
 				f, _ := a.Fleet()
-				counted := timings.Of(c.c.Member(0)).UnservedShards()["/shards"]
-				if got := c.unserved(); !slices.Equal(got, []string{item}) || len(f.Serving) != 11 || counted != 1 {
-					t.Errorf("%q are listed, %d are served and %d counted, want %s, 11 and 1", got, len(f.Serving), counted, item)
+				if got := c.unserved(); !slices.Equal(got, []string{item}) || len(f.Serving) != 11 {
+					t.Errorf("%q are unserved and %d served, want %s and 11", got, len(f.Serving), item)
+				}
+				if m := a.Session.(*zk.Session).Member(); m != nil { // package admin counts for clients
+					if got := timings.Of(m).UnservedShards(); got["/shards"] != 1 {
+						t.Errorf("the metric is %v, want 1 for /shards", got)
+					}
 				}
 				close(free)
 				time.Sleep(time.Second)

@@ -96,7 +96,15 @@ func (c *coordinator) assign() (again time.Time) {
 	if !a.equal(c.assigned) {
 		c.assigned, c.plan, c.compared = a, nil, -1
 		if len(a.lists) > 0 {
-			if err := fault.Isolate(func() error { c.plan = a.plan(c.Assign); return nil }); err != nil {
+			err := fault.Isolate(func() error { c.plan = a.plan(c.Assign); return nil })
+			if err != nil && c.Retry {
+				c.warn(err)
+				c.assigned = assignment{}
+				c.mu.Lock()
+				c.roster.debounce(maxListDebounces, now)
+				again = c.roster.due
+				c.mu.Unlock()
+			} else if err != nil {
 				select {
 				case c.panics <- err:
 				default: // Run is already stopping
@@ -147,8 +155,8 @@ func (c *coordinator) askPlanner(ctx context.Context) (again time.Time) {
 	})
 	c.pause = time.Duration(len(items)) * pausePerShard
 	if err != nil {
-		if ctx.Err() == nil && c.failures.Allow() {
-			c.log.Warn("cannot plan the shards: the last plan stays in effect", "err", err)
+		if ctx.Err() == nil {
+			c.warn(err)
 		}
 		return c.askAgain
 	}
@@ -156,6 +164,12 @@ func (c *coordinator) askPlanner(ctx context.Context) (again time.Time) {
 	defer c.mu.Unlock()
 	c.plan, c.current = s.complete(plan, items, among), slices.Equal(items, s.items)
 	return c.askAgain
+}
+
+func (c *coordinator) warn(err error) {
+	if c.failures.Allow() {
+		c.log.Warn("cannot plan the shards: the last plan stays in effect", "err", err)
+	}
 }
 
 // storePlan writes the entries that differ from the plan.

@@ -18,7 +18,7 @@
 //     the user's Planner or from assign.go, at the times that roster.go chooses,
 //     and writes it with store.go.
 //   - keys.go changes the list that maps keys, and gate.go keeps requests away
-//     from the keys that are moving.
+//     from the keys that are moving, and stops the shards that hold their state.
 //   - router.go finds owners without an Instance.
 //   - report.go tells operators about shards that have no owner.
 //

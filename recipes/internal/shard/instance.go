@@ -34,6 +34,7 @@ type Config struct {
 	Quiet          time.Duration
 	Assign         func(members, items []string) map[string]string
 	Planner        func(context.Context, Fleet) (map[string][]string, error) // may be nil
+	Retry          bool                                                      // a panic of Assign is only logged
 	Limits         *call.LimitWaiter
 }
 
@@ -85,12 +86,12 @@ func NewInstance(cfg Config, s *zk.Session, list *List) *Instance {
 		list: list, mine: map[string]bool{}, news: map[string]bool{}, reports: map[failure]*failureReport{},
 		panics: make(chan error, 1),
 	}
-	in.roster = roster{self: cfg.ID, quiet: cfg.Quiet, log: in.log}
-	in.gate = gate{patience: in.timeout, calls: map[*Pass]struct{}{}, drained: func() {
+	in.roster = roster{self: cfg.ID, quiet: cfg.Quiet, timeout: in.timeout, log: in.log}
+	in.gate = gate{patience: in.timeout, calls: map[*Pass]struct{}{}, progress: func() {
 		in.mu.Lock()
 		defer in.mu.Unlock()
 		in.wakeLocked()
-	}}
+	}, keepers: map[*Keeper]struct{}{}}
 	in.life, in.end = context.WithCancel(context.Background())
 	in.membership, in.withdraw = context.WithCancel(in.life)
 	return in
@@ -239,7 +240,8 @@ func (in *Instance) SetList(list *List) {
 	in.wakeLocked()
 }
 
-// Panics returns a channel that delivers a *fault.PanicError if Assign panics.
+// Panics returns a channel that delivers a *fault.PanicError if Assign panics
+// and Retry is not set.
 func (in *Instance) Panics() <-chan error { return in.panics }
 
 // Reassigned returns a channel that delivers when Reassignments has news.

@@ -8,15 +8,16 @@ import (
 )
 
 // The list that maps keys changes in two writes. The first announces the next
-// list, whereupon each instance stops serving the keys that move, and
-// acknowledges the record in its seat. The second write puts the list into
-// effect once every run that holds or waits for a lock has done so. An instance
-// that is cut off therefore delays the change until it has lost its locks, and
-// a newly elected instance continues from whichever record it finds.
+// list, whereupon each instance stops serving the keys that move, saves the
+// shards that have served hashed keys, and acknowledges the record in its seat.
+// The second write puts the list into effect once every run that holds or waits
+// for a lock has done so. An instance that is cut off therefore delays the change
+// until it has lost its locks, and a newly elected instance continues from
+// whichever record it finds.
 
 // mapping returns how the stored record maps keys.
 func (s *state) mapping() mapping {
-	m := mapping{now: s.known[s.keys.list], next: s.known[s.keys.next], record: s.keysStat.Mzxid}
+	m := mapping{now: s.known[s.keys.list], next: s.known[s.keys.next], keys: s.keys, record: s.keysStat.Mzxid}
 	if s.keys.next != 0 && m.next == nil {
 		m.now = nil // any key may be moving
 	}

@@ -10,13 +10,15 @@ import (
 	"github.com/zk/zk"
 )
 
-// An instance is steady once it has been continuously present in the group, or
-// continuously absent, for steadyQuiets*Quiet. It is flapping if, flapStays
-// times in a row, it has joined and then left before it became steady. It stops
-// flapping once it is steady.
+// An instance is steady once it has been in the group for steadyQuiets*Quiet
+// plus a session timeout, which is how long its znode outlasts a crash. It is
+// flapping if, flapStays times in a row, it has joined and then left before it
+// became steady. It stops flapping once it is steady, or has been away for
+// forgetAfter, which exceeds the pauses with which Kubernetes restarts it.
 const (
 	flapStays    = 2
 	steadyQuiets = 10
+	forgetAfter  = 10 * time.Minute
 )
 
 // Each change of the group or of a list of shards postpones the next
@@ -38,6 +40,7 @@ const (
 type roster struct {
 	self    string
 	quiet   time.Duration
+	timeout time.Duration // of a session
 	log     *slog.Logger
 	elected bool
 	members []member         // sorted by ID, then by token
@@ -54,7 +57,7 @@ func (r *roster) update(members []member, now time.Time) {
 	switch after := r.candidates(); {
 	case !slices.EqualFunc(before, after, func(a, b member) bool { return a.token == b.token }):
 		r.debounce(maxMemberDebounces, now)
-	case !slices.Equal(before, after):
+	case !slices.Equal(before, after), r.due.IsZero() && len(after) < len(members): // one that flaps may become steady
 		r.debounce(maxListDebounces, now)
 	}
 }
@@ -111,7 +114,10 @@ func (r *roster) observe(members []member, now time.Time) {
 		}
 	}
 	for id, s := range r.stays {
-		steady := now.Sub(s.since)/steadyQuiets >= r.quiet
+		steady := (now.Sub(s.since)-r.timeout)/steadyQuiets >= r.quiet
+		if s.token == 0 && s.short > 0 {
+			steady = steady && now.Sub(s.since) >= forgetAfter
+		}
 		if steady {
 			s.short = 0
 		}
@@ -158,11 +164,7 @@ func (r *roster) settle(now time.Time) []member {
 		return m.id != r.self && now.Sub(r.stays[m.id].since) < r.quiet
 	})
 	r.due = time.Time{}
-	final := len(members) == len(r.members)
-	for id := range r.stays {
-		final = final && !r.flaps(id)
-	}
-	if !final {
+	if len(members) != len(r.members) {
 		r.debounce(maxListDebounces, now)
 	}
 	return members

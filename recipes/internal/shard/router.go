@@ -3,6 +3,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -12,26 +13,42 @@ import (
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// Router looks up owners for a Partitioner that is not running. It reads the
-// few znodes that it needs each time, and keeps no watch. The zero value is
-// ready for use.
+// Router looks up owners for a Partitioner that is not running. It keeps no
+// watch, and remembers no owner: a request to an instance that has stopped since
+// would fail if the transport hides a failed dial. The zero value is ready for use.
 type Router struct {
-	last atomic.Pointer[List] // the last stored list that it had to read
+	last atomic.Pointer[List] // the list of the last lookup
 }
 
 // Holder returns the holder of key's shard. own maps the key if no stored list
-// is in effect.
+// is in effect. To save a round trip, Holder reads the lock that the last list
+// points to while it checks which list is in effect.
 func (r *Router) Holder(ctx context.Context, s *zk.Session, l *Layout, own *List, key string) (Holder, error) {
-	list, err := r.list(ctx, s, l, own)
-	if err != nil {
+	var list *List
+	checked := make(chan error)
+	go func() {
+		var err error
+		list, err = r.list(ctx, s, l, own)
+		checked <- err
+	}()
+	last := cmp.Or(r.last.Load(), own)
+	h, err := readHolderOf(ctx, s, l, last.Of(key))
+	if err := <-checked; err != nil {
 		return Holder{}, err
 	}
-	item := list.Of(key)
+	if r.last.Store(list); list.digest != last.digest {
+		return readHolderOf(ctx, s, l, list.Of(key))
+	}
+	return h, err
+}
+
+func readHolderOf(ctx context.Context, s *zk.Session, l *Layout, item string) (Holder, error) {
 	if item == "" {
 		return Holder{}, nil
 	}
 	st := newState(l)
-	if err = st.readHolder(ctx, s, item); err == nil && st.holder(item).Token != 0 && st.holder(item).ID == "" {
+	err := st.readHolder(ctx, s, item)
+	if err == nil && st.holder(item).Token != 0 && st.holder(item).ID == "" {
 		err = st.readChildren(ctx, s, l.party)
 	}
 	return st.holder(item), err
@@ -46,10 +63,6 @@ func (r *Router) list(ctx context.Context, s *zk.Session, l *Layout, own *List) 
 	if d == 0 || d == own.digest {
 		return own, nil
 	}
-	// After a rollback, the members map keys by their own lists again.
-	if hosts, _, err := s.Exists(ctx, l.hosts); err != nil || hosts.NumChildren == 0 {
-		return own, err
-	}
 	if last := r.last.Load(); last != nil && last.digest == d {
 		return last, nil
 	}
@@ -61,7 +74,6 @@ func (r *Router) list(ctx context.Context, s *zk.Session, l *Layout, own *List) 
 	if list == nil {
 		return own, nil // the list has just been replaced, and Do rejects a request that goes astray
 	}
-	r.last.Store(list)
 	return list, nil
 }
 

@@ -38,6 +38,8 @@
 //   - It compares the members with each other.
 //   - It compares the locks under which a Partitioner serves the same key,
 //     while the list of shards and the plan keep changing.
+//   - It compares the deposits that the service of docs/shards.md has confirmed
+//     with those that it has saved.
 //
 // After all faults have been healed, writes must succeed, and so must every
 // call that is waiting in a recipe. Every shard must be served again. To show
@@ -53,7 +55,8 @@
 // in this test only write, and every member must end up with every write. The
 // test compares the members' whole trees at equal zxids, and again at the end.
 //
-// TestKeysHaveOneOwner runs only the sharded service of the main simulation.
+// TestKeysHaveOneOwner and TestShardsKeepTheirState each run only one of the
+// sharded services of the main simulation.
 //
 // TestLastingFaults heals the faults of only a majority of the voters, and
 // leaves the other members degraded. The healthy members and a client must keep

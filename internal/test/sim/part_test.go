@@ -70,6 +70,7 @@ func (r *run) kinds() []part {
 		r.writeOrderPart(),
 		r.tenantsPart(),
 		r.keysPart(),
+		r.savingsPart(),
 	}
 }
 

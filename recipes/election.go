@@ -92,8 +92,8 @@ type Election struct {
 
 // NewElection returns an Election on the given path. It does not start a
 // campaign.
-func NewElection(s zk.SessionSource, path string) *Election {
-	return &Election{Session: s, Path: path}
+func NewElection(src zk.SessionSource, path string) *Election {
+	return &Election{Session: src, Path: path}
 }
 
 // prefix returns the name of a new candidate's znode, without the sequence

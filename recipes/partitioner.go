@@ -130,11 +130,11 @@ type Partitioner struct {
 	// instead, the last plan stays in effect, and Assign is called again.
 	Assign func(members, items []string) map[string]string
 
-	// Planner, if not nil, makes the plan instead of Assign. [Even] suits most
+	// Planner, if not nil, makes the plan instead of Assign. Even suits most
 	// services. Write your own function to place shards by the instances' Data,
 	// by load or by an operator's settings.
 	//
-	// The elected instance calls Planner after the [Fleet] has changed, and at
+	// The elected instance calls Planner after the Fleet has changed, and at
 	// least once in each period of Quiet. An instance does not call Planner
 	// until it has been in the group for Quiet, so that other instances can join
 	// too. Planner may modify f, and its context expires after a session timeout.
@@ -156,7 +156,7 @@ type Partitioner struct {
 	// is always called next, so that function can free what Load has set up.
 	//
 	// If Load returns an error, the shard is released. With a Planner, the error
-	// is logged and reported in [Fleet.Failed], and Load is retried after a
+	// is logged and reported in Fleet.Failed, and Load is retried after a
 	// backoff for as long as the plan keeps the shard here. Without a Planner,
 	// the shard fails as described for Retry. A panic counts as an error if Retry
 	// is set, and otherwise makes Run panic.
@@ -200,8 +200,8 @@ type Partitioner struct {
 // NewPartitioner returns a Partitioner for the instance with the given ID,
 // which shares the shards in items with the other instances that use path. The
 // instance joins the group when you call Run.
-func NewPartitioner(s zk.SessionSource, path, id string, items []string) *Partitioner {
-	return &Partitioner{Session: s, Path: path, ID: id, Items: items}
+func NewPartitioner(src zk.SessionSource, path, id string, items []string) *Partitioner {
+	return &Partitioner{Session: src, Path: path, ID: id, Items: items}
 }
 
 // Rendezvous assigns shards to instances by rendezvous hashing, and is the

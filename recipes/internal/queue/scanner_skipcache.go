@@ -89,7 +89,7 @@ func (p *skipCache) recordChange(name string, there bool) {
 	p.mu.Lock()
 	if !there {
 		delete(p.dirty, name)
-	} else if !p.aheadOfScan(name) {
+	} else if !p.aheadOfScan(name) && !isPlace(name) {
 		p.dirty[name] = true
 	}
 	p.mu.Unlock()

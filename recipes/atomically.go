@@ -76,7 +76,7 @@ import (
 // number and with how long an attempt takes. If many transactions compete for a
 // znode of 1 KiB or more, the pause also grows with the length of the queue, and
 // with the size of the transaction's writes or of the contended znodes, whichever
-// is smaller.
+// is smaller. The pause ends early if the transaction's turn comes.
 //
 // # Znodes
 //

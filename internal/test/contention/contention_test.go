@@ -25,6 +25,7 @@ import (
 const (
 	callers       = 200
 	writesPerCall = 10
+	diskTime      = 2 * time.Millisecond
 )
 
 // A caller is one of the concurrent callers. It shares nothing with the others,
@@ -229,6 +230,12 @@ var calls = []struct {
 	{"Queue.Receive", jobs, func(c caller) error { return errOf(c.queue().Receive(c.ctx)) }},
 	{"Queue.Take in layout Curator", curatorJobs, func(c caller) error { return errOf(c.curatorQueue().Take(c.ctx)) }},
 	{"Queue.Receive in layout Curator", curatorJobs, func(c caller) error { return errOf(c.curatorQueue().Receive(c.ctx)) }},
+	{"Queue.Take in layout Curator without places", func(c caller) error { return errors.Join(curatorJobs(c), denyWaitQueue("/q-locks")(c)) },
+		func(c caller) error { return errOf(c.curatorQueue().Take(c.ctx)) }},
+	{"Queue.TryTake in layout Curator", curatorJobs, func(c caller) error { return errOf2(c.curatorQueue().TryTake(c.ctx)) }},
+	{"Queue.Receive in layout Curator with some IDs", times(callers/2, func(c caller) error {
+		return errors.Join(c.curatorQueue().PutID(c.ctx, c.i, c.name()), c.curatorQueue().Put(c.ctx, c.i))
+	}), func(c caller) error { return errOf(c.curatorQueue().Receive(c.ctx)) }},
 	{"ShardedQueue.Put", nil, func(c caller) error { return c.shardedQueue().Put(c.ctx, c.i) }},
 	{"ShardedQueue.Receive", shardedJobs, func(c caller) error { return errOf(c.shardedQueue().Receive(c.ctx)) }},
 
@@ -248,7 +255,7 @@ func onEnsemble(t *testing.T, fn func(*testing.T, context.Context, *zktest.Clust
 	zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(500*time.Microsecond, 500*time.Microsecond)
 		for i := range c.Len() {
-			c.SlowDisk(i, 2*time.Millisecond)
+			c.SlowDisk(i, diskTime)
 		}
 		fn(t, ctx, c)
 	})

@@ -4,7 +4,6 @@ package cas
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/zk/zk"
@@ -26,53 +25,17 @@ import (
 // were enforced, callers that have short deadlines would each give up just
 // before their turn.
 type Ticket struct {
-	group    *writerGroup // the group whose writeMu this call holds; nil without contention
+	group    *writerGroup // the group that this call has joined; nil without contention
+	turn     turn         // the call's turn in that group
+	hasTurn  bool         // Await has seen the turn come, so the call may use the group's place
 	ReadAt   time.Time    // when the call last read the data
 	leaves   bool         // the next write also removes the group from the wait queue
-	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
+	unqueued bool         // the session is unable to use the wait queue
 	pacer    wait.Pacer   // spaces out the attempts that the call makes out of turn
-	crowd    int          // the size of the group when the call gave up waiting for it, or 0
 
 	// ContendedBytes is the size of the call's last write that had a conflict,
 	// but at most the size of the contended znodes.
 	ContendedBytes int
-}
-
-// writerGroup coordinates the calls that change the same data through one
-// session. These calls wait for each other on a local mutex, which costs no
-// write.
-//
-// The calls also have to take turns with writers on other members. For that, a
-// writerGroup has a single znode in a shared wait queue, on behalf of all its
-// calls. Once that znode is first in the queue, the group makes several changes
-// in a row, so that only a few calls have to wait for another member.
-type writerGroup struct {
-	writerGroupKey
-	writeMu wait.Mutex // held by the call that may write; granted in arrival order
-
-	// These fields are guarded by writeMu. Nothing modifies them while the
-	// group has no calls.
-	place   *contend.Contender // the group's znode in the wait queue; nil if it is not queued
-	first   time.Time          // when the group became first in the wait queue
-	changed time.Time          // when one of its calls last changed the data; zero if none has
-	cutIn   bool               // the group's wait timed out, so it is not really first
-
-	// These fields are guarded by the mutex of writerGroups.
-	calls     int
-	ended     int // counts the calls that have released writeMu
-	idleTimer *time.Timer
-}
-
-type writerGroupKey struct {
-	s   *zk.Session
-	dir string // the directory of the wait queue
-}
-
-// writerGroups holds all of this process's writer groups. A group exists while
-// it has a call in progress, and for groupLinger afterwards.
-var writerGroups struct {
-	sync.Mutex
-	all map[writerGroupKey]*writerGroup
 }
 
 const (
@@ -84,18 +47,10 @@ const (
 	// its place at the front of the wait queue.
 	maxStreak = 20 * time.Millisecond
 
-	// groupLinger is how long a group without calls keeps its place in the wait
-	// queue.
-	groupLinger = 2 * time.Millisecond
-
 	// writerTimeout is how long a writer waits for the writer ahead of it. It
 	// limits the delay that other writers suffer if a writer crashes in the
 	// middle of a change.
 	writerTimeout = time.Second
-
-	// fewCallers is how many callers can all retry without a pause, and still make
-	// only a few writes each.
-	fewCallers = 10
 )
 
 // Await blocks until it is this call's turn to write. dir is the directory of
@@ -114,30 +69,32 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 	}
 	defer t.pacer.Begin()
 	if t.group == nil || t.group.dir != dir {
-		t.End() // holding one group's mutex while waiting for another's could deadlock
-		if !t.unqueued {
-			contended := conflicts > 0 || conflicts == 0 && HasWaiters(ctx, s, dir)
-			waited, err = t.join(ctx, writerGroupKey{s, dir}, contended)
-		}
-		if t.group == nil {
-			if conflicts > 0 && err == nil {
-				writers := countWaiters(ctx, s, dir)
-				if t.amongFewSlowCalls(writers) {
-					pause = 0
-				}
-				err = sleep(ctx, t.pauseForSize(pause, writers))
-			}
-			return waited, err
+		t.End() // having one group's turn while waiting for another's could deadlock
+		contended := conflicts > 0 || conflicts == 0 && HasWaiters(ctx, s, dir)
+		if t.group, t.turn = joinGroup(writerGroupKey{s, dir}, contended); t.group == nil {
+			return false, nil
 		}
 	}
 	m := t.group
+	lostInTurn := t.hasTurn && conflicts > 0
+	if !t.hasTurn {
+		t.hasTurn, err = m.awaitTurn(ctx, t.turn, 0)
+		if !t.hasTurn && err == nil && conflicts > 0 {
+			pause = t.pauseForSize(pause, countWaiters(ctx, s, dir))
+			t.hasTurn, err = m.awaitTurn(ctx, t.turn, call.Jitter(pause+1))
+		}
+		if !t.hasTurn {
+			return true, err
+		}
+		waited, pause = m.changed.After(t.ReadAt), 0
+	}
 	if m.place != nil {
 		// If the group's turn did not come within writerTimeout, many writers
 		// have stopped waiting in the queue and are competing at once. Back off
 		// if the call keeps having conflicts. Otherwise each successful write
 		// would make the attempts of all the other writers fail. The writer
 		// that has waited longest does not back off, so that it cannot starve.
-		if m.cutIn && conflicts > 0 {
+		if m.cutIn && lostInTurn {
 			writers := countWaiters(ctx, s, dir)
 			if pause = t.pauseForSize(t.pacer.Among(writers, pause), writers); pause > 0 {
 				err = m.awaitFront(ctx, call.Jitter(pause))
@@ -149,7 +106,7 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		return waited, nil
 	}
 	if t.unqueued {
-		return waited, sleep(ctx, pause)
+		return waited, t.pacer.Sleep(ctx, pause)
 	}
 	c, err := contend.Create(ctx, s, contend.LockOp(s, dir, contend.Curator, nil))
 	if err == nil {
@@ -174,31 +131,8 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 	return waited, nil
 }
 
-// amongFewSlowCalls reports whether the call has left a small group whose calls
-// take longer than writerTimeout, as they do if the caller's function is slow.
-// A pause of several such attempts would save few writes, and cost many seconds.
-// writers is the number of groups in the wait queue.
-func (t *Ticket) amongFewSlowCalls(writers int) bool {
-	return t.crowd > 0 && t.crowd*max(writers, 1) <= fewCallers && t.pacer.Shortest() >= writerTimeout
-}
-
-// sleep pauses for a random time up to bound.
-func sleep(ctx context.Context, bound time.Duration) error {
-	if !wait.Sleep(ctx, call.Jitter(bound+1)) {
-		return wait.Cause(ctx)
-	}
-	return nil
-}
-
-// Joined reports whether the call has its turn in a writer group.
+// Joined reports whether the call has joined a writer group.
 func (t *Ticket) Joined() bool { return t.group != nil }
-
-// AnyWriterGroup reports whether this process has a writer group.
-func AnyWriterGroup() bool {
-	writerGroups.Lock()
-	defer writerGroups.Unlock()
-	return len(writerGroups.all) > 0
-}
 
 // HasWaiters reports whether any writer is in the wait queue at dir.
 func HasWaiters(ctx context.Context, s *zk.Session, dir string) bool {
@@ -210,76 +144,6 @@ func countWaiters(ctx context.Context, s *zk.Session, dir string) int {
 	return st.NumChildren
 }
 
-// join adds the call to the writerGroup for key, and waits for the group's
-// writeMu. The argument met says whether the caller has seen contention. If the
-// group does not exist yet, join creates it if there was contention, and
-// otherwise returns without joining.
-func (t *Ticket) join(ctx context.Context, key writerGroupKey, met bool) (waited bool, err error) {
-	writerGroups.Lock()
-	m := writerGroups.all[key]
-	if m == nil {
-		if !met {
-			writerGroups.Unlock()
-			return false, nil
-		}
-		m = &writerGroup{writerGroupKey: key}
-		m.idleTimer = time.AfterFunc(time.Hour, m.dissolve)
-		if writerGroups.all == nil {
-			writerGroups.all = map[writerGroupKey]*writerGroup{}
-		}
-		writerGroups.all[key] = m
-	}
-	m.calls++
-	m.idleTimer.Stop()
-	// Keep waiting for writeMu as long as other calls in the group make
-	// progress. If no call finishes within writerTimeout, continue without the
-	// mutex. The call that holds the mutex is then either hanging, or waiting
-	// for the current call, which would be a deadlock.
-	for before := -1; before != m.ended; {
-		before = m.ended
-		writerGroups.Unlock()
-		some, cancel := context.WithTimeout(ctx, writerTimeout)
-		err = m.writeMu.Lock(some)
-		cancel()
-		if err == nil {
-			t.group = m
-			return m.changed.After(t.ReadAt), nil
-		}
-		writerGroups.Lock()
-		if ctx.Err() != nil {
-			break
-		}
-		err = nil
-	}
-	t.crowd = m.calls
-	m.removeCall()
-	writerGroups.Unlock()
-	t.unqueued = true
-	return true, err
-}
-
-// removeCall removes a call from the group. The caller must hold the mutex of
-// writerGroups.
-func (m *writerGroup) removeCall() {
-	m.calls--
-	if m.calls == 0 {
-		m.idleTimer.Reset(groupLinger)
-	}
-}
-
-// dissolve removes a group that has been idle for groupLinger.
-func (m *writerGroup) dissolve() {
-	writerGroups.Lock()
-	defer writerGroups.Unlock()
-	if m.calls > 0 || writerGroups.all[m.writerGroupKey] != m {
-		return
-	}
-	delete(writerGroups.all, m.writerGroupKey)
-	if m.place != nil {
-		m.place.RemoveAsync()
-	}
-}
-
 // DequeueOps returns the operations that remove the group from the wait queue,
 // or nil if the group keeps its place for now. The caller adds them to the
 // transaction that changes the data, so that the next writer sees its turn and
@@ -289,7 +153,7 @@ func (m *writerGroup) dissolve() {
 // first change, so that occasional calls do not hold on to a place.
 func (t *Ticket) DequeueOps() []zk.Op {
 	m := t.group
-	t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxStreak)
+	t.leaves = t.hasTurn && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxStreak)
 	if !t.leaves {
 		return nil
 	}
@@ -302,7 +166,7 @@ func (t *Ticket) DequeueOps() []zk.Op {
 // is also called if the write failed because someone else had already deleted
 // that znode.
 func (t *Ticket) RecordWrite() {
-	if t.group == nil {
+	if !t.hasTurn {
 		return
 	}
 	t.group.changed = time.Now()
@@ -311,16 +175,10 @@ func (t *Ticket) RecordWrite() {
 	}
 }
 
-// End finishes this call's turn, so that the next call in its group may write.
+// End removes this call from its group, so that the next call may write.
 func (t *Ticket) End() {
-	m := t.group
-	if m == nil {
-		return
+	if t.group != nil {
+		t.group.leave(t.turn)
+		t.group, t.hasTurn = nil, false
 	}
-	t.group = nil
-	m.writeMu.Unlock()
-	writerGroups.Lock()
-	defer writerGroups.Unlock()
-	m.ended++
-	m.removeCall()
 }

@@ -473,7 +473,11 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		time.Sleep(9 * time.Minute)
 		holds(t, ctx, s, "/app/installed/host-1", "")
 	},
-	"shareItems": func(t *testing.T, ctx context.Context, m, _ *zk.Member) { shares(t, ctx, m, 4, shareItems) },
+	"shareItems": func(t *testing.T, ctx context.Context, m, _ *zk.Member) { // see also TestShardsSnippetRunsOnAClient
+		shares(t, ctx, m, 4, func(ctx context.Context, m *zk.Member, work func(context.Context, string, *recipes.Held) error) error {
+			return shareItems(ctx, source(ctx, m), m.ID(), work)
+		})
+	},
 	"produce, consume, redrive, resultsOnce": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/app/result", "")
 		must(t, produce(ctx, source(ctx, m)))
@@ -919,7 +923,11 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		p := recipes.NewPartitioner(m, "/s", "a", []string{"shard-0"})
 		running, stop := context.WithCancel(ctx)
 		defer stop()
+		attempts := 0
 		save := func(ctx context.Context, shard string, h *recipes.Held) error {
+			if attempts++; attempts < 3 {
+				return errEnough
+			}
 			_, err := h.Fenced().Create(ctx, "/saved", []byte(shard), zk.Persistent)
 			return err
 		}
@@ -1052,6 +1060,16 @@ func holds(t *testing.T, ctx context.Context, s *zk.Session, path, want string) 
 	if data, _, err := s.Get(ctx, path, zk.Linearizable); string(data) != want || err != nil {
 		t.Errorf("%s is %q, %v, want %q", path, data, err, want)
 	}
+}
+
+func TestShardsSnippetRunsOnAClient(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		client, err := c.Client(ctx, "client")
+		must(t, err)
+		shares(t, ctx, nil, 4, func(ctx context.Context, _ *zk.Member, work func(context.Context, string, *recipes.Held) error) error {
+			return shareItems(ctx, client, "host-1", work)
+		})
+	})
 }
 
 // shares stops once so many items are worked on.

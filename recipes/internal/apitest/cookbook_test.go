@@ -335,22 +335,28 @@ func outliveRestarts(ctx context.Context, m zk.SessionSource) error {
 	return p.Stop(ctx) // the znode stays for six to ten minutes
 }
 
-func shareItems(ctx context.Context, m *zk.Member, work func(context.Context, string, *recipes.Held) error) error {
+func shareItems(ctx context.Context, m zk.SessionSource, id string, work func(context.Context, string, *recipes.Held) error) error {
 	shards := []string{"shard-0", "shard-1", "shard-2", "shard-3"}
-	p := recipes.NewPartitioner(m, "/app/shards", m.ID(), shards)
-	p.Addr = "10.0.0.7:8080" // where the other instances reach this one
+	p := recipes.NewPartitioner(m, "/app/shards", id, shards)
+	p.Addr = "10.0.0.7:8080"    // where the other instances reach this one
+	p.Planner = recipes.Even(4) // equal shares, and at most four shards moving at a time
 	p.Retry = &recipes.Backoff{Base: time.Second, Max: time.Minute}
 	return p.Run(ctx, work)
 }
 
 func loadAndSave(ctx context.Context, p *recipes.Partitioner, load func(context.Context, string, *recipes.Held) error, save func(context.Context, string, *recipes.Held) error) error {
-	p.Planner = recipes.Even(4) // equal shares, and at most four shards moving at a time
-	p.Load = load               // Do serves a shard only after this has returned
+	p.Load = load
 	return p.Run(ctx, func(ctx context.Context, shard string, h *recipes.Held) error {
-		<-ctx.Done() // the shard is moving, and its last request has finished
-		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		return save(saving, shard, h) // ctx itself would make every call fail
+		<-ctx.Done() // the drain is over, or the lock is lost
+		for {
+			saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+			err := save(saving, shard, h) // ctx itself would make every call fail
+			cancel()
+			if err == nil || !h.Valid() {
+				return err
+			}
+			time.Sleep(time.Second)
+		}
 	})
 }
 

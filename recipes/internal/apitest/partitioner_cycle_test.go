@@ -150,7 +150,7 @@ func TestRequestsOfOtherShardsDoNotProlongADrain(t *testing.T) {
 	})
 }
 
-// The instances get their signals one after another.
+// PART-L12. The instances get their signals one after another.
 func TestStopOfAllInstancesSavesEveryShard(t *testing.T) {
 	for name, setUp := range map[string]func(*recipes.Partitioner){"Assign": func(*recipes.Partitioner) {}, "Even": even(4)} {
 		t.Run(name, func(t *testing.T) {

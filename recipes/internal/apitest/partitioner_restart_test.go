@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Shards are added and removed again, under requests for every key.
+// PART-S10. Shards are added and removed again, under requests for every key.
 func TestKeyMovesOnlyAfterItsShardIsSaved(t *testing.T) {
 	const saveTime, loadTime = 100 * time.Millisecond, 300 * time.Millisecond
 	for name, setUp := range map[string]func(*recipes.Partitioner){

@@ -16,7 +16,8 @@ import (
 
 // This file reads the znodes of a DoubleBarrier. If each of n participants read
 // the znodes of all others, a round would cost n*n reads. A participant therefore
-// reads only until it has found one other participant to wait for.
+// reads only until it has found one other participant to wait for. To learn that
+// there is none, it must still read the znodes of all who wait for a later round.
 
 // findParticipant returns the participant with the lowest name for which match
 // returns true. If there is none, found has an empty path, and strays is the

@@ -153,11 +153,11 @@ func TestRoundTripsOnClient(t *testing.T) {
 			q := jobs(e, 0, 0)
 			return func() error { return q.Put(e.ctx, 1) }
 		}},
-		{"Queue.Take", 1, 7, func(e env) func() error {
+		{"Queue.Take", 1, 3, func(e env) func() error {
 			q := jobs(e, 1, 0)
 			return func() error { return failureOf(q.Take(e.ctx)) }
 		}},
-		{"Queue.Take from a backlog", 1, 7, func(e env) func() error {
+		{"Queue.Take from a backlog", 1, 3, func(e env) func() error {
 			q := jobs(e, 100, 0)
 			return func() error { return failureOf(q.Take(e.ctx)) }
 		}},
@@ -165,8 +165,8 @@ func TestRoundTripsOnClient(t *testing.T) {
 			q := jobs(e, 1, 1)
 			return func() error { return failureOf(q.Receive(e.ctx)) }
 		}},
-		{"Queue.Stats", 0, 21, func(e env) func() error { return stats(e, jobs(e, 100, 0)) }},
-		{"Queue.Stats with running jobs", 0, 32, func(e env) func() error { return stats(e, jobs(e, 100, 5)) }},
+		{"Queue.Stats", 0, 4, func(e env) func() error { return stats(e, jobs(e, 100, 0)) }},
+		{"Queue.Stats with running jobs", 0, 4, func(e env) func() error { return stats(e, jobs(e, 100, 5)) }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

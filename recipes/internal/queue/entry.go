@@ -74,6 +74,10 @@ type entryDir struct {
 	names naming
 	skip  *skipCache // entries that a scan can skip; may be nil
 
+	// atHead, if not nil, is called with the first entry of each priority that a
+	// search in kazoo's layout reaches, before that entry is examined.
+	atHead func(entry)
+
 	passed *int // if not nil, counts the unrelated entries that firstWithID has skipped
 	// maxScan is the most entries that firstWithID scans, or 0 for no limit. If
 	// firstWithID reaches the limit, the entry that it returns may not be the

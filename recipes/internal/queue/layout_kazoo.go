@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/bridge/readahead"
 	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/clock"
 )
@@ -81,6 +82,9 @@ func (n kazooNames) first(
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
 			return entry{}, next, err
 		}
+		if h.atHead != nil {
+			h.atHead(head)
+		}
 		best = entry{prio: head.prio}
 		if err := n.best(ctx, h, &best, &next, now.UnixMilli(), free); err != nil || best.name != "" {
 			return best, 0, err
@@ -150,6 +154,16 @@ func (kazooNames) best(
 	}
 	*best, err = h.older(ctx, plain, delayed)
 	return err
+}
+
+// expectListings announces the listings with which kazooNames.best searches one
+// priority.
+func (h entryDir) expectListings(ahead readahead.Batch, prio int) {
+	ahead.Expect(
+		readahead.Names(h.path, layout.BeforePlain(prio)),
+		readahead.Names(h.path, layout.BeforeDelayed(prio)),
+		readahead.Names(h.path, layout.BeforeIDs(prio)),
+	)
 }
 
 // older returns whichever of two entries has been waiting longer. One of them

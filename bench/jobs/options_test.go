@@ -84,6 +84,7 @@ func BenchmarkOptions(b *testing.B) {
 		{"1 order key", options{orderKeys: 1}, workload{64, 1000, 0}},
 		{"8 order keys", options{orderKeys: 8}, workload{64, 5000, 0}},
 		{"5,000 order keys", options{orderKeys: 5000}, workload{64, 20_000, 0}},
+		{"no order keys", options{}, workload{64, 20_000, 0}},
 	} {
 		b.Run(row.name, func(b *testing.B) {
 			rates, costs := make([][]float64, len(systems)), make([][]float64, len(systems))
@@ -93,7 +94,7 @@ func BenchmarkOptions(b *testing.B) {
 					switch {
 					case row.maxItems > 0:
 						rates[i] = append(rates[i], s.with(row.options).crowd(b, row.workload, 500))
-					case s.name != "NATS" || row.orderKeys == 1: // NATS can only order a consumer as a whole.
+					case s.name != "NATS" || row.orderKeys <= 1: // NATS can only order a consumer as a whole.
 						rates[i] = append(rates[i], s.with(row.options).drain(b, row.workload))
 					}
 					costs[i] = append(costs[i], float64(writes()-before)/float64(row.jobs))

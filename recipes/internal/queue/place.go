@@ -29,8 +29,8 @@ import (
 // its next place in the write that acknowledges its job, where it costs nothing.
 //
 // A consumer never waits while it has a place. If no entry is left for the place,
-// the consumer deletes it. The place of a consumer that has crashed holds back one
-// entry until its session expires, as its claim would.
+// the consumer deletes it. The place of a consumer that has crashed soon becomes the
+// first, and holds back the first free entry until its session expires.
 //
 // Places are only advice, and the guards of the write decide who gets an entry.
 // Consumers that ignore places, such as Curator's, only cause lost races.
@@ -189,9 +189,14 @@ func (sc *scanner) scanBehind(
 	free, due, err := q.dir(s).firstN(ctx, len(l.places)+1, func(e entry) bool {
 		return !sc.isMarked(e.name) && isFree(e)
 	})
-	if len(free) > len(l.places) {
+	switch {
+	case len(free) > len(l.places):
 		c.entry = free[len(l.places)]
-	} else if err == nil {
+	case len(free) > 0 && kind == forTryTake:
+		// TryTake cannot wait to see whether the places are used, and must not
+		// report that no job is due. It therefore races for the first entry.
+		c = candidate{entry: free[0]}
+	case err == nil:
 		// The consumer is about to wait for places to be deleted. A place that
 		// no session owns never is, and so it soon becomes the first.
 		if _, err = sc.checkClaim(ctx, s, zkpath.Join(q.claims(), l.places[0])); fault.NoAuth(err) {

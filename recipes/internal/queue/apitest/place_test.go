@@ -40,10 +40,12 @@ func addPlaces(t *testing.T, ctx context.Context, s *zk.Session, claims string, 
 func takeAvailable(t *testing.T, ctx context.Context, q *recipes.Queue[int]) (jobs []int) {
 	t.Helper()
 	for {
-		job, ok, err := q.TryTake(ctx)
-		if must(t, err); !ok {
+		brief, cancel := context.WithTimeout(ctx, 10*time.Second)
+		job, err := q.Take(brief)
+		if cancel(); errors.Is(err, context.DeadlineExceeded) {
 			return jobs
 		}
+		must(t, err)
 		jobs = append(jobs, job)
 	}
 }
@@ -99,6 +101,18 @@ func TestConsumerGetsTheJobOfAPlaceThatEnds(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestTryTakeGetsTheJobsOfPlacesLast(t *testing.T) {
+	withPlaces(t, 2, func(t *testing.T, ctx context.Context, q *recipes.Queue[int], _ *zk.Session) {
+		must(t, q.PutAll(ctx, 0, 1, 2))
+		var got []int
+		for job, ok, err := q.TryTake(ctx); ok || err != nil; job, ok, err = q.TryTake(ctx) {
+			must(t, err)
+			got = append(got, job)
+		}
+		same(t, "the jobs", got, 2, 0, 1)
+	})
 }
 
 func TestPlacesAreNotRunningJobs(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -160,7 +162,7 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	ctx, m, p := shared(t, java(t, "QueuePeer", path, "java/QueuePeer.java")...)
-	row := inProcessSuite{t, newRow(t, 5, "queues, by priority, by time, by id and in shards, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 6, "queues, by priority, by time, by id and in shards, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 	queue := func(path string, layout recipes.Layout) *recipes.Queue[string] {
 		return &recipes.Queue[string]{Session: m, Path: path, Layout: layout, Codec: text{}}
@@ -245,6 +247,77 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 		p.does("consume-id", "/ids")
 		same(t, "our ids", p.consumed(1), "six")
 		gone(t, ids)
+	})
+
+	// Curator's consumers ignore the places of ours.
+	p.run(row, "in_a_crowd", func(t *testing.T) {
+		const path, rounds, round = "/crowd", 5, 200
+		s, err := m.Session(ctx)
+		done(t, err)
+		consuming, stop := context.WithCancel(ctx)
+		var consumers sync.WaitGroup
+		defer consumers.Wait()
+		defer stop()
+		var places atomic.Int64
+		done(t, s.WatchFunc(consuming, path+"-locks", zk.WatchSubtree, func(ev zk.Event) {
+			if ev.Type == zk.EventCreated && strings.Contains(ev.Path, "/place-") {
+				places.Add(1)
+			}
+		}))
+		// These places make all of our consumers take places too, and leave at
+		// least two jobs of each round to Curator.
+		place := zk.OpCreate(path+"-locks/place-", nil, zk.Ephemeral|zk.Sequential)
+		_, err = s.Txn(ctx, zk.OpCreate(path+"-locks", nil, zk.Persistent), place, place)
+		done(t, err)
+		var mu sync.Mutex
+		var put, ours []string
+		record := func(job string) {
+			mu.Lock()
+			defer mu.Unlock()
+			ours = append(ours, job)
+		}
+		for range 3 {
+			p.does("consume", path)
+		}
+		for i := range 12 {
+			consumers.Go(func() {
+				var err error
+				for q := queue(path, recipes.Curator); err == nil; {
+					var job string
+					if i%2 == 0 {
+						err = q.Work(consuming, 1, recipes.Retry[string]{}, func(_ context.Context, msg *recipes.Message[string]) error {
+							record(msg.Value)
+							time.Sleep(time.Millisecond) // leaves some jobs for Curator
+							return nil
+						})
+					} else if job, err = q.Take(consuming); err == nil {
+						record(job)
+						time.Sleep(time.Millisecond)
+					}
+				}
+				if consuming.Err() == nil {
+					t.Error(err)
+				}
+			})
+		}
+		q := queue(path, recipes.Curator)
+		for range rounds {
+			for range round {
+				put = append(put, fmt.Sprintf("%06d", len(put)))
+			}
+			done(t, q.PutAll(ctx, put[len(put)-round:]...))
+			gone(t, q)
+		}
+		p.does("remove", "/ids", "none") // Curator's messages arrive before the response
+		stop()
+		consumers.Wait()
+		t.Logf("Curator got %d of %d jobs, beside %d places", len(p.got), len(put), places.Load())
+		if len(p.got) == 0 || places.Load() <= 2 {
+			t.Error("want jobs for Curator, and places for our consumers")
+		}
+		got := append(ours, p.consumed(len(p.got))...)
+		slices.Sort(got)
+		same(t, "all consumers together", got, put...)
 	})
 
 	p.run(row, "in_shards", func(t *testing.T) {

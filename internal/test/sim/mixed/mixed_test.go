@@ -66,7 +66,7 @@ func overlay(t *testing.T, release string) string {
 			add(source, f.Name)
 		}
 	}
-	for _, name := range []string{"member.go", "client.go", "state.go", "values.go", "process/main.go"} {
+	for _, name := range []string{"member.go", "client.go", "state.go", "values.go", "race.go", "process/main.go"} {
 		add(os.DirFS("testdata"), "member/"+name)
 	}
 	add(os.DirFS("testdata"), "service/main.go")

@@ -39,8 +39,9 @@ import (
 //
 // If fn passes its context to Route or Do, the draining shards of this instance
 // still admit that request. The drain and fn can nevertheless wait for each other
-// until fn is canceled: if the request reaches a shard that is draining on another
-// instance, or if its key has to wait for a change of the list.
+// until fn is canceled. That happens if the request reaches a shard that is
+// draining on another instance, if its key is moving to another shard, or if it
+// makes fn's own shard restart, as described next.
 //
 // Do waits in only one case. If a shard was locked before the last change of the
 // list, its first hashed key restarts it. Calls for that shard then wait until it

@@ -60,6 +60,7 @@ type evenHost struct {
 	id       string
 	items    []string // its shards in the plan
 	failures int      // how many shards it has failed to load, unless they fail on others too
+	broken   int      // how many of items are unserved, and have failed to load somewhere
 	serves   bool     // it serves a shard
 	loads    bool     // a shard of the last plan is still on its way to it
 }
@@ -173,6 +174,9 @@ func (e *evenPlan) place() {
 
 func (e *evenPlan) keep(item string, h *evenHost) {
 	e.give(item, h)
+	if e.fleet.Serving[item] != h.id && len(e.fleet.Failed[item]) > 0 {
+		h.broken++
+	}
 	if e.arriving(item, h) {
 		e.budget--
 	} else if e.fleet.Serving[item] != h.id {
@@ -208,9 +212,13 @@ func (e *evenPlan) moveOne() bool {
 	hosts := slices.Clone(e.staying)
 	slices.SortStableFunc(hosts, func(a, b *evenHost) int { return cmp.Compare(len(b.items), len(a.items)) })
 	for _, from := range hosts {
-		emptier := slices.IndexFunc(hosts, func(h *evenHost) bool { return len(h.items)+1 < len(from.items) })
-		if emptier < 0 {
+		if len(hosts[len(hosts)-1].items)+1 >= len(from.items) {
 			return false
+		}
+		share := len(from.items) - from.broken // a broken shard is passed around, and must displace no other
+		emptier := slices.IndexFunc(hosts, func(h *evenHost) bool { return len(h.items)+1 < share })
+		if emptier < 0 {
+			continue
 		}
 		for i, item := range from.items {
 			if e.fleet.Serving[item] != from.id {

@@ -42,6 +42,30 @@ func TestEvenStopsBalancingWhileLoadsFail(t *testing.T) {
 	})
 }
 
+func TestShardThatCannotLoadDisplacesNoOther(t *testing.T) {
+	var loads atomic.Int32
+	setUp := func(p *recipes.Partitioner) {
+		p.Planner = recipes.Even(4)
+		p.Load = func(_ context.Context, item string, _ *recipes.Held) error {
+			if item == "shard-8" {
+				return errEnough
+			}
+			loads.Add(1)
+			return nil
+		}
+	}
+	onCrew(t, setUp, func(t *testing.T, ctx context.Context, c *crew) {
+		all := []*recipes.Partitioner{c.start("a", 8), c.start("b", 8), c.start("c", 8)}
+		c.shares(2*time.Second, 2, 3, 3)
+		for _, p := range all {
+			must(t, p.SetItems(itemNames(9)))
+		}
+		if c.shares(2*time.Minute, 2, 3, 3); loads.Load() != 8 {
+			t.Errorf("the 8 healthy shards were loaded %d times, want once each", loads.Load())
+		}
+	})
+}
+
 func TestEvenAvoidsAnInstanceThatCannotLoad(t *testing.T) {
 	for name, row := range map[string]struct {
 		takes    time.Duration

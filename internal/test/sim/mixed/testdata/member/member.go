@@ -139,11 +139,23 @@ func (m Member) Participant(
 	return recipes.NewDoubleBarrier(s, path, size).Do, s.Close, nil
 }
 
+// Partitioner is a recipes.Partitioner of either release.
+type Partitioner = interface {
+	Owned() []string
+	Serve(ctx context.Context, key string, fn func(shard string)) error
+}
+
+type partitioner struct{ *recipes.Partitioner }
+
+func (p partitioner) Serve(ctx context.Context, key string, fn func(shard string)) error {
+	return p.Do(ctx, key, func(_ context.Context, shard string, _ *recipes.Held) error { fn(shard); return nil })
+}
+
 // Partition returns a Partitioner, and a function that runs it.
-func (m Member) Partition(id string, items []string) (interface{ Owned() []string }, func(context.Context) error) {
+func (m Member) Partition(id string, items []string) (Partitioner, func(context.Context) error) {
 	p := recipes.NewPartitioner(m.c.Member(0), "/shards", id, items)
 	p.Planner = recipes.Even(4)
-	return p, func(ctx context.Context) error {
+	return partitioner{p}, func(ctx context.Context) error {
 		return p.Run(ctx, func(context.Context, string, *recipes.Held) error { return nil })
 	}
 }

@@ -149,6 +149,25 @@ func TestDoubleBarrierMissesNoWakeup(t *testing.T) {
 	}
 }
 
+// A newer participant comes and goes before the one that completes the round has
+// had its first look. That one must still begin the round.
+func TestDoubleBarrierBeginsAfterANewerParticipantHasGone(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		first, far := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 2)), recipes.NewDoubleBarrier(client(t, ctx, c), "/db", 2)
+		const roundTrip = 100 * time.Millisecond
+		c.ClientNetwork().Latency(roundTrip/2, roundTrip/2)
+		last := entering(ctx, far)
+		time.Sleep(roundTrip) // its znode exists
+		_, err = s.Txn(ctx, zk.OpCreate("/db/newer", nil, zk.Ephemeral), zk.OpDelete("/db/newer", zk.AnyVersion))
+		must(t, err)
+		admitted(t, first)
+		admitted(t, last)
+	})
+}
+
 // A participant reads only a few of the others' znodes, however many there are.
 func TestDoubleBarrierReadsFewZnodes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -6,6 +6,7 @@ import (
 	"archive/zip"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -46,7 +47,7 @@ func TestBesideThePreviousRelease(t *testing.T) {
 // stays in go's build cache.
 func overlay(t *testing.T, release string) string {
 	if exec.Command("git", "cat-file", "-e", release).Run() != nil {
-		t.Skip("it needs git and the checkout's history")
+		testkit.Need(t, errors.New("it needs git and the checkout's history"))
 	}
 	dir, files := t.TempDir(), map[string]string{}
 	add := func(from fs.FS, name string) {

@@ -43,7 +43,8 @@ func (s *state) nextKeys(planned bool) keyRecord {
 	if s.known[k.list] == nil {
 		return keyRecord{next: oldest}
 	}
-	if planned && oldest != k.list && !slices.ContainsFunc(s.staying(), func(m member) bool { return m.list != oldest }) {
+	disagrees := func(m member) bool { return m.list != oldest }
+	if planned && oldest != k.list && !slices.ContainsFunc(s.staying(), disagrees) {
 		k.next = oldest
 	}
 	return k

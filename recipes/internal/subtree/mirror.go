@@ -242,7 +242,9 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		// unless it is known to be outdated. Otherwise one wrong ACL would make
 		// all callers fail at the same time.
 		outdated := todo.Whole || len(todo.paths) > 0
-		r := Reader{Root: src.Dir, Depth: 2, View: v, Remote: src.Session.Member() == nil, Pause: func() {}, Ahead: ahead}
+		r := Reader{
+			Root: src.Dir, Depth: 2, View: v, Remote: src.Session.Member() == nil, Pause: func() {}, Ahead: ahead,
+		}
 		err := m.refresh(&r, &todo)
 		if err != nil && (outdated || !errors.Is(err, zk.ErrNoAuth)) {
 			return err

@@ -78,7 +78,9 @@ func searchFresh(t *testing.T, try func(t *testing.T, seed uint64)) (tried int) 
 					t.Logf("to repeat this seed: ZK_TEST_LONG=1 ZK_TEST_SEED=%d go test -run '^%s$'", seed, t.Name())
 				}
 			})
-			try(t, seed)
+			// With a subtest of its own, the seed has ended when the outer t.Run
+			// returns, even if try calls t.Parallel.
+			t.Run("fresh", func(t *testing.T) { try(t, seed) })
 		})
 		if selected {
 			tried++

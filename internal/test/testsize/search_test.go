@@ -28,7 +28,13 @@ func TestSearch(t *testing.T) {
 		flag.Set("test.short", fmt.Sprint(c.short))
 		searchBudget = time.Hour
 		var got []uint64
-		tried := Search(t, Seeds{First: 1, Count: 2, Known: []uint64{70, 2}, Asked: c.asked}, func(_ *testing.T, seed uint64) {
+		tried := Search(t, Seeds{First: 1, Count: 2, Known: []uint64{70, 2}, Asked: c.asked}, func(t *testing.T, seed uint64) {
+			if seed >= 1000 && seed <= 1002 {
+				t.Parallel() // Search must still wait for each fresh seed
+			}
+			if seed > 1002 {
+				searchBudget = 0
+			}
 			if got = append(got, seed); seed == 1002 {
 				searchBudget = 0
 			}

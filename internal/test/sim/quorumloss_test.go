@@ -351,7 +351,7 @@ func (o *outage) checkYields(members ...int) {
 			o.t.Errorf("m%d does not say why: %v, want an error with %q", i, err, "recovered without")
 		}
 		_, err = o.c.Member(i).Backup(o.ctx, io.Discard)
-		o.must(err)
+		o.fails(err, zk.ErrClusterMismatch)
 	}
 }
 

@@ -302,7 +302,7 @@ func omittedKeys(t *testing.T) (keys []string) {
 	if !ok {
 		t.Fatal("docs/zookeeper/compatibility.md has no section on mntr")
 	}
-	section, _, _ = strings.Cut(section, "\nWhat some of the others count")
+	section, _, _ = strings.Cut(section, "\n`mntr` prints the following keys")
 	for _, row := range regexp.MustCompile("(?m)^\\| (`.*?) \\|").FindAllStringSubmatch(section, -1) {
 		for _, key := range regexp.MustCompile("`([a-z_]+)`").FindAllStringSubmatch(row[1], -1) {
 			keys = append(keys, key[1])

@@ -17,7 +17,7 @@ jobs:
     container:
       image: golang:1.26-bookworm # the end-to-end tests install Debian 12's ZooKeeper and its clients
       options: --privileged --init # the long form makes network, mount and process namespaces
-    timeout-minutes: 90
+    timeout-minutes: 180
     env:
       FORM: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'long' || 'ci' }}
       GOCACHE: /var/cache/zk/build

@@ -43,8 +43,8 @@ const (
 	ErrUnavailable Code = -4
 	// ErrMarshalling means that a request could not be decoded.
 	ErrMarshalling Code = -5
-	// ErrUnimplemented means that the ensemble does not support the request
-	// yet, or that the stored data was written by a newer release.
+	// ErrUnimplemented means that the ensemble does not support the request,
+	// or that the stored data was written by a newer release.
 	ErrUnimplemented Code = -6
 	// ErrTimeout is a target for errors.Is. It matches the error of a call
 	// whose deadline has passed. The actual cause in such an error is

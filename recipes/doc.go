@@ -247,6 +247,8 @@
 //     operations and most checks ignore zk.Op.WithTTL and zk.Op.WithACL.
 //   - [Queue.Peek] takes nothing from the queue, and shows only what its own
 //     member knows, which may lag behind.
+//   - In Curator's layouts, competing consumers can take a later job before an
+//     earlier one (see "Order" at [Queue]).
 //   - If instances are configured with different limits or counts, each
 //     compares the shared count with its own setting. A [TimedLease] with one
 //     slot shares no slot with a TimedLease that has several. A [Rate] first

@@ -43,10 +43,9 @@ import (
 // # Cost
 //
 // Acquiring takes one write if enough units are free and nobody is waiting, and
-// two writes if the caller has to wait. Releasing takes one write. As with a
-// [Lock], reads are local on an ensemble member, and cost a round trip each on
-// a client. A [Semaphore.TryAcquire] that gets no unit costs one round trip and
-// no write.
+// two writes if the caller has to wait. Releasing takes one write. Reads are
+// local on an ensemble member, and cost a round trip each on a client. A
+// [Semaphore.TryAcquire] that gets no unit costs one round trip and no write.
 //
 // The first waiter sets three watches, and every other waiter sets two. A
 // release wakes only the first waiter. That waiter then takes its units in one

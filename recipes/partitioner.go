@@ -262,9 +262,10 @@ func Deal(members, items []string) map[string]string {
 //
 // With the next plan, a shard that was added gets an owner, and a shard that no
 // instance has any more is released. With [Rendezvous], all other shards keep
-// their owners. Keys move to their new shards once all running instances have
-// the same list. If the tree or a quota is full, the change may be delayed until
-// there is space, and Run logs a warning.
+// their owners. Once all running instances have the same list, the shards that
+// have served hashed keys restart, and keys move to their new shards. If the tree
+// or a quota is full, the change may be delayed until there is space, and Run
+// logs a warning.
 //
 // SetItems does not block. If a shard's name is not a valid znode name, SetItems
 // returns [zk.ErrBadArguments] and changes nothing.

@@ -265,7 +265,7 @@ func TestRedriveConcurrently(t *testing.T) {
 
 func TestRedriveAndDeleteErrors(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
-		must(t, dead.Put(ctx, "old")) // as the last release dead-letters a job
+		must(t, dead.Put(ctx, "old")) // as an earlier release dead-lettered a job
 		must(t, jobs.PutAll(ctx, "a", "b"))
 		got := failAll(t, ctx, jobs, dead, 1, 3)
 		claimed, err := dead.Receive(ctx)

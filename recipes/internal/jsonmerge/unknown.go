@@ -33,6 +33,9 @@ func WithUnknown[T any](stored, known, next json.RawMessage) json.RawMessage {
 	if unchanged(merged) {
 		return merged
 	}
+	if !unchanged(next) { // the decoder varies, so only its errors can reveal a second name
+		unchanged = func(data json.RawMessage) bool { return json.Unmarshal(data, new(T)) == nil }
+	}
 	// Each try merges and decodes the whole value, so begin with none of the
 	// keys, and add as many at a time as possible.
 	m.setDropped(m.keys, true)

@@ -124,3 +124,20 @@ func TestUnknownKeySurvivesAnUnusualDecoder(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+// stamping never decodes to the same value twice, like a type that stores the time.
+type stamping struct{ Stamp int }
+
+var stamps int
+
+func (s *stamping) UnmarshalJSON([]byte) error {
+	stamps++
+	s.Stamp = stamps
+	return nil
+}
+
+func TestUnknownKeySurvivesADecoderThatVaries(t *testing.T) {
+	if got, want := updated(t, `{"Stamp":1,"New":1}`, stamping{}), `{"New":1,"Stamp":0}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

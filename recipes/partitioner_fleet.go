@@ -35,8 +35,8 @@ type Fleet struct {
 	// Failed lists, for each shard, the instances on which Load has failed
 	// recently. An instance is listed for 5 s after its first failure, and for
 	// twice as long after each further one, up to a minute. The backoff of Retry
-	// is added to that, and 20 times the duration of the failed Load, up to ten
-	// minutes.
+	// is added to that. So is 20 times the duration of the failed Load, up to ten
+	// minutes, unless the shard also fails on its planned owner.
 	Failed map[string][]string
 
 	// Retrying maps a shard to the ID of its planned owner, if the shard has

@@ -101,6 +101,35 @@ func TestEvenAvoidsAnInstanceThatCannotLoad(t *testing.T) {
 	}
 }
 
+// After an outage of the database, the shards have failed everywhere. They must not
+// stay on the one instance that still fails, although its failures were the quickest.
+func TestShardsReturnToInstancesThatFailedSlowly(t *testing.T) {
+	var recovered atomic.Bool
+	setUp := func(p *recipes.Partitioner) {
+		p.Planner = recipes.Even(4)
+		p.Load = func(ctx context.Context, _ string, _ *recipes.Held) error {
+			switch {
+			case p.ID == "broken":
+			case recovered.Load():
+				return nil
+			default:
+				wait.Sleep(ctx, 15*time.Second)
+			}
+			return errEnough
+		}
+	}
+	onCrew(t, setUp, func(t *testing.T, ctx context.Context, c *crew) {
+		c.start("a", 4)
+		c.start("broken", 4)
+		time.Sleep(20 * time.Second)
+		recovered.Store(true)
+		time.Sleep(30 * time.Second)
+		if got := c.unserved(); len(got) > 0 {
+			t.Errorf("%q are still unserved", got)
+		}
+	})
+}
+
 // PART-L6. Each stay is as long as that of an instance that crashes after 8 s, and
 // the restarts are far apart.
 func TestCrashLoopGetsNoShards(t *testing.T) {

@@ -177,15 +177,17 @@ var failureBackoff = call.Backoff{Base: 5 * time.Second, Max: time.Minute}
 
 // failureReport is the history of one shard's failures at one stage.
 type failureReport struct {
-	count  int
-	expiry *time.Timer
-	end    context.CancelFunc
+	count    int
+	expiry   *time.Timer
+	extended time.Time // until when the report may outlast expiry
+	end      context.CancelFunc
 }
 
 // Failed tells the group that a shard has failed on this instance. It returns
 // the backoff for the shard, which grows until Recovered is called. The report
-// lasts that long, plus the given time.
-func (in *Instance) Failed(item string, stage Stage, plus time.Duration) (backoff time.Duration) {
+// lasts that long, plus the given time. It then lasts for up to extension, unless
+// the shard fails on its planned owner too, and so has no better place.
+func (in *Instance) Failed(item string, stage Stage, plus, extension time.Duration) (backoff time.Duration) {
 	f := failure{in.run, stage, item}
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -196,12 +198,23 @@ func (in *Instance) Failed(item string, stage Stage, plus time.Duration) (backof
 	}
 	backoff = failureBackoff.Bound(r.count)
 	r.count++
+	r.extended = time.Now().Add(backoff + plus + extension)
 	if r.expiry != nil && r.expiry.Stop() {
 		r.expiry.Reset(backoff + plus)
 		return backoff
 	}
 	ctx, end := context.WithCancel(in.life)
-	expiry := time.AfterFunc(backoff+plus, end)
+	var expiry *time.Timer
+	expiry = time.AfterFunc(backoff+plus, func() {
+		in.mu.Lock()
+		defer in.mu.Unlock()
+		left := time.Until(r.extended)
+		if left > 0 && r.expiry == expiry && ctx.Err() == nil && !in.state.failsAsPlanned(item) {
+			expiry.Reset(min(left, failureBackoff.Base))
+		} else {
+			end()
+		}
+	})
 	r.expiry, r.end = expiry, end
 	in.goroutines.Go(func() {
 		defer expiry.Stop()

@@ -279,6 +279,15 @@ func (s *state) planned(item string) []string {
 	return nil
 }
 
+// failsAsPlanned reports whether a shard has failed to load on its planned owner.
+func (s *state) failsAsPlanned(item string) bool {
+	owner := first(s.planned(item))
+	return slices.ContainsFunc(s.members, func(m member) bool {
+		_, failed := s.failures[failure{m.run, Load, item}]
+		return failed && m.id == owner
+	})
+}
+
 // failedOn returns, for each shard, the sorted IDs of the instances on which it
 // has failed at the given stage.
 func (s *state) failedOn(stage Stage) map[string][]string {

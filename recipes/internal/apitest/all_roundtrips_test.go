@@ -5,6 +5,8 @@ package apitest
 import (
 	"cmp"
 	"context"
+	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,6 +45,15 @@ func TestRoundTripsOnClient(t *testing.T) {
 	}
 	stats := func(e env, q *recipes.Queue[int]) func() error {
 		return func() error { return failureOf(q.Stats(e.ctx)) }
+	}
+	idleCron := func(e env) *recipes.Cron { // it has been started, but no instance runs it
+		c := recipes.NewCron(e.s, e.path, recipes.Every(time.Hour))
+		brief, cancel := context.WithTimeout(e.ctx, time.Second)
+		defer cancel()
+		if err := c.Run(brief, func(context.Context, *recipes.Tick) error { return nil }); !errors.Is(err, context.DeadlineExceeded) {
+			e.Fatalf("Run: got %v, want the end of its context", err)
+		}
+		return c
 	}
 	for _, row := range []struct {
 		name          string
@@ -111,6 +122,46 @@ func TestRoundTripsOnClient(t *testing.T) {
 		{"Value.Update", 1, 2, func(e env) func() error {
 			v := recipes.NewValue[int](e.s, e.path)
 			return again(e, func() error { return failureOf(v.Update(e.ctx, func(n int) (int, error) { return n + 1, nil })) })
+		}},
+		{"Model.Get", 0, 1, func(e env) func() error {
+			m := recipes.NewModel[int](e.s, e.path+"/{name}")
+			must(e.T, m.Put(e.ctx, e.path+"/a", 1))
+			return func() error { _, _, err := m.Get(e.ctx, e.path+"/a"); return err }
+		}},
+		{"Model.Put", 1, 1, func(e env) func() error {
+			return again(e, func() error { return recipes.NewModel[int](e.s, e.path+"/{name}").Put(e.ctx, e.path+"/a", 1) })
+		}},
+		{"SchemaSession.Create", 1, 0, func(e env) func() error {
+			schema := &recipes.Schema{Rules: []recipes.Rule{{Pattern: e.path, NoDelete: true}}}
+			return func() error { return failureOf(schema.On(e.s).Create(e.ctx, e.path, nil, zk.Persistent)) }
+		}},
+		{"Migrate with nothing left to do", 0, 2, func(e env) func() error {
+			step := recipes.Step{Name: "first", Ops: func(context.Context, *zk.Session) ([]zk.Op, error) {
+				return []zk.Op{zk.OpCreate("/app", nil, zk.Persistent)}, nil
+			}}
+			return again(e, func() error { return recipes.Migrate(e.ctx, e.s, e.path, step) })
+		}},
+		{"Cron.RunNow", 1, 3, func(e env) func() error {
+			c := idleCron(e)
+			return func() error { return c.RunNow(e.ctx) }
+		}},
+		{"Cron.Status", 0, 3, func(e env) func() error {
+			c := idleCron(e)
+			return func() error { return failureOf(c.Status(e.ctx)) }
+		}},
+		{"Partitioner.Route in a gateway", 0, 1, func(e env) func() error {
+			running, stop := context.WithCancel(e.ctx)
+			var owner sync.WaitGroup
+			e.Cleanup(func() { stop(); owner.Wait() })
+			owner.Go(func() {
+				recipes.NewPartitioner(e.s, e.path, "owner", []string{"a", "b"}).Run(running,
+					func(context.Context, string, *recipes.Held) error { return nil })
+			})
+			time.Sleep(5 * time.Second) // until the plan has settled
+			gateway := recipes.NewPartitioner(e.s, e.path, "", nil)
+			return again(e, func() error {
+				return gateway.Route(e.ctx, "key", func(context.Context, recipes.Owner) error { return nil })
+			})
 		}},
 		{"Atomically", 1, 3, func(e env) func() error {
 			return func() error {

@@ -4,11 +4,14 @@ package testsize
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -75,7 +78,7 @@ func searchFresh(t *testing.T, try func(t *testing.T, seed uint64)) (tried int) 
 			selected = true
 			t.Cleanup(func() {
 				if t.Failed() {
-					t.Logf("to repeat this seed: ZK_TEST_LONG=1 ZK_TEST_SEED=%d go test -run '^%s$'", seed, t.Name())
+					t.Log("to repeat this seed:", repeatCommand(t, seed))
 				}
 			})
 			// With a subtest of its own, the seed has ended when the outer t.Run
@@ -91,4 +94,19 @@ func searchFresh(t *testing.T, try func(t *testing.T, seed uint64)) (tried int) 
 	}
 	t.Logf("tried %d fresh seeds, beginning with %d", tried, first)
 	return tried
+}
+
+// repeatCommand returns the command that runs only the fresh seed of t. It names
+// the package's directory, because elsewhere the pattern would match no test, and
+// go test would pass.
+func repeatCommand(t *testing.T, seed uint64) string {
+	dir, _ := os.Getwd()
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
+	command := fmt.Sprintf("ZK_TEST_LONG=1 ZK_TEST_SEED=%d go -C '%s' test -run '%s'", seed, dir, pattern)
+	flag.Visit(func(f *flag.Flag) {
+		if !strings.HasPrefix(f.Name, "test.") { // such as -recipes.clients
+			command += fmt.Sprintf(" '-%s=%s'", f.Name, f.Value)
+		}
+	})
+	return command
 }

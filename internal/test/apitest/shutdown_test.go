@@ -194,12 +194,12 @@ func TestShutdownDoesNotWaitForMembersThatHaveLeft(t *testing.T) {
 // limit allows for a member that misses a goodbye, because it was just being removed.
 func TestAllMembersShutDownAtOnce(t *testing.T) {
 	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
-	for name, configure := range map[string]func(int, *zk.Config){
-		"disks":     nil,
-		"ephemeral": func(_ int, cfg *zk.Config) { cfg.EphemeralDir = true },
-		"memory":    func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} },
-	} {
-		for seed := range uint64(testsize.Pick(27, 100)) {
+	testsize.Search(t, testsize.Seeds{Count: 27}, func(t *testing.T, seed uint64) {
+		for name, configure := range map[string]func(int, *zk.Config){
+			"disks":     nil,
+			"ephemeral": func(_ int, cfg *zk.Config) { cfg.EphemeralDir = true },
+			"memory":    func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} },
+		} {
 			size, random := 3+int(seed%2)*2, rand.New(rand.NewPCG(seed, 0))
 			cfg := zktest.Config{Base: zk.Config{Voters: 3}, NonVoters: size - 3, Configure: configure, Seed: seed}
 			rig.Bubble(t, size, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -223,7 +223,7 @@ func TestAllMembersShutDownAtOnce(t *testing.T) {
 				all.Wait()
 			})
 		}
-	}
+	})
 }
 
 func TestEphemeralDirNeedsVoters(t *testing.T) {

@@ -74,7 +74,7 @@ func (d *departureRun) shutDownTogether(timeout, within time.Duration) {
 // An instance that has met an ensemble never bootstraps, so it would wait
 // forever if the members took the data with them.
 func TestLastVotersHandOverToANewcomer(t *testing.T) {
-	for seed := range testsize.Pick[uint64](4, 40) {
+	testsize.Search(t, testsize.Seeds{Count: 4}, func(t *testing.T, seed uint64) {
 		runWithNewcomer(t, seed, nil, func(d *departureRun) {
 			d.shutDownTogether(20*time.Second, 5*time.Second)
 			ctx, cancel := context.WithTimeout(d.ctx, time.Minute)
@@ -87,7 +87,7 @@ func TestLastVotersHandOverToANewcomer(t *testing.T) {
 				d.t.Errorf("seed %d: a write to the old members' znode: %v", seed, err)
 			}
 		})
-	}
+	})
 }
 
 // A newcomer that still copies the tree is in the configuration already. Voters

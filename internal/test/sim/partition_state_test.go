@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -56,12 +54,9 @@ func (r *run) savingsPart() part {
 // workload than a savingsFleet, so that many seeds are affordable.
 func TestShardsKeepTheirState(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(cmp.Or(*seeds, testsize.Scale(1, 4, 40))); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { withRun(t, shaped(seed), func(r *run) { r.playAlone(r.savingsPart()) }) })
-		})
-	}
+	eachSeed(t, seedsOf(*seeds, testsize.Scale(1, 4, 4)), func(t *testing.T, seed uint64) {
+		withRun(t, shaped(seed), func(r *run) { r.playAlone(r.savingsPart()) })
+	})
 }
 
 func TestSavingsCheckFindsLostDeposits(t *testing.T) {

@@ -28,7 +28,7 @@ const module = "github.com/zk/zk"
 const previous = "f6f3bef2"
 
 var (
-	seeds = flag.Int("mixed.seeds", 20, "schedules of random faults")
+	seeds = flag.Int("mixed.seeds", 0, "schedules of random faults, instead of a few fixed and some fresh ones")
 	only  = flag.String("mixed.run", "", "run only the matching tests of testdata")
 )
 

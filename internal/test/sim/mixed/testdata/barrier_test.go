@@ -18,10 +18,12 @@ import (
 // Participants of both releases run rounds of a double barrier, and some of them
 // crash at any moment. When everything has come to rest, nobody may be waiting
 // except a remainder that is too small for a round.
-func TestReleasesShareDoubleBarrier(t *testing.T) {
+func TestReleasesShareDoubleBarrier(t *testing.T) { eachSeed(t, shareDoubleBarriers) }
+
+func shareDoubleBarriers(t *testing.T, seed uint64) {
 	run(t, "", "old1 new1 new2 old2", func(e *ensemble) {
-		for seed := range 10 * *seeds {
-			r, path := rand.New(rand.NewPCG(seed, 0)), fmt.Sprint("/barrier-", seed)
+		for barrier := range uint64(20) {
+			r, path := rand.New(rand.NewPCG(seed, barrier)), fmt.Sprint("/barrier-", barrier)
 			size := 2 + r.IntN(5)
 			within := func(most time.Duration) time.Duration { return time.Duration(r.Int64N(int64(most))) }
 			ctx, cancel := context.WithCancel(e.Context())
@@ -45,7 +47,7 @@ func TestReleasesShareDoubleBarrier(t *testing.T) {
 						phase.Add(1)
 						defer working.Add(-1)
 						if n := working.Add(1); int(n) > size {
-							e.Errorf("seed %d: %d work, want at most %d", seed, n, size)
+							e.Errorf("%s: %d work, want at most %d", path, n, size)
 						}
 						wait.Sleep(ctx, work)
 						return nil
@@ -55,7 +57,7 @@ func TestReleasesShareDoubleBarrier(t *testing.T) {
 			}
 			time.Sleep(500 * time.Millisecond)
 			if int(entering.Load()) >= size || inside.Load() > 0 {
-				e.Errorf("seed %d, size %d: %d wait to enter, and %d to leave", seed, size, entering.Load(), inside.Load())
+				e.Errorf("%s, size %d: %d wait to enter, and %d to leave", path, size, entering.Load(), inside.Load())
 			}
 			cancel()
 			running.Wait()

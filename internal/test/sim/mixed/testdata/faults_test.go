@@ -14,10 +14,15 @@ import (
 
 	today "github.com/zk/zk/internal/test/sim/mixed/testdata/member"
 	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/internal/util/wait"
 )
 
-var seeds = flag.Uint64("seeds", 1, "schedules of random faults")
+var seeds = flag.Int("seeds", 0, "schedules of random faults")
+
+func eachSeed(t *testing.T, try func(t *testing.T, seed uint64)) {
+	testsize.Search(t, testsize.Seeds{Count: 4, Asked: *seeds}, try)
+}
 
 // Each leader stays for longer than a session lasts without heartbeats.
 func TestTransfersAndHeartbeats(t *testing.T) {
@@ -156,13 +161,13 @@ func TestStallOfAllDisksCostsNoLock(t *testing.T) {
 
 // The degraded members are new ones, and the healthy majority has at least one old one.
 func TestLastingFaults(t *testing.T) {
-	for seed := range *seeds {
+	eachSeed(t, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		degraded, healthy := []string{"ill1", "ill2"}[:1+random.IntN(2)], []string{"old0"}
 		for i := range degraded {
 			healthy = append(healthy, fmt.Sprint([]string{"old", "new"}[random.IntN(2)], i+1))
 		}
-		run(t, fmt.Sprintf("seed=%d ", seed), strings.Join(append(degraded, healthy...), " "), func(e *ensemble) {
+		run(t, "", strings.Join(append(degraded, healthy...), " "), func(e *ensemble) {
 			if random.IntN(2) == 0 {
 				e.transfer(healthy[random.IntN(len(healthy))])
 			}
@@ -191,7 +196,7 @@ func TestLastingFaults(t *testing.T) {
 				granted(e.lock("old0", "/shared"))
 			}
 		})
-	}
+	})
 }
 
 // watchHolders returns a function that is told of each grant of one lock.

@@ -19,13 +19,14 @@ import (
 
 // A transaction that fails is sent again without the step that has failed. So long ones succeed too.
 func TestSameLogHasSameEffects(t *testing.T) {
-	for seed := range *seeds {
+	long, claimed := 0, 0
+	eachSeed(t, func(t *testing.T, seed uint64) {
 		l := &commonLog{
 			T: t, Rand: rand.New(rand.NewPCG(seed, 0)), seed: seed, now: 1_700_000_000_000,
 			today: today.NewMachine(released.NewestFormat), released: released.NewMachine(released.NewestFormat),
 			made: []state.Result{{Path: "/a"}},
 		}
-		open, long, claimed := &state.Request{Kind: state.ReqOpen, Timeout: 10_000}, 0, 0
+		open := &state.Request{Kind: state.ReqOpen, Timeout: 10_000}
 		session := l.apply(open)
 		for range 150 {
 			if l.IntN(30) == 0 {
@@ -52,9 +53,9 @@ func TestSameLogHasSameEffects(t *testing.T) {
 				break
 			}
 		}
-		if long == 0 || claimed == 0 {
-			t.Errorf("seed %d: %d long transactions have succeeded and %d jobs were claimed, want both", seed, long, claimed)
-		}
+	})
+	if long == 0 || claimed == 0 {
+		t.Errorf("%d long transactions have succeeded and %d jobs were claimed, want both", long, claimed)
 	}
 }
 

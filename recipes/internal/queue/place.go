@@ -88,7 +88,8 @@ func (q store) listForScan(ctx context.Context, s *zk.Session, cached bool) (l c
 // takePlace creates a place for a consumer of the given kind.
 func (q store) takePlace(ctx context.Context, s *zk.Session, kind consumerKind) (*contend.Contender, error) {
 	var steps []zk.Op
-	if kind == forTake || kind == forTryTake {
+	claimless := kind == forTake || kind == forTryTake
+	if claimless {
 		// These calls work without any permission to change the claims. A place
 		// that they could create but not delete would hold back a job forever.
 		steps = cas.CountDeliveryOps(q.claims())
@@ -98,7 +99,16 @@ func (q store) takePlace(ctx context.Context, s *zk.Session, kind consumerKind) 
 	if !fault.NoNode(err) {
 		return place, err
 	}
-	if err := cas.EnsurePath(ctx, s, q.claims(), zk.Persistent); err != nil {
+	creator := s
+	if claimless {
+		// These calls must not decide who may claim jobs. They create the
+		// directory only for a queue that is open to all, and leave it open too.
+		if closed, failed := isClosed(ctx, s, q.entries()); closed || failed != nil {
+			return nil, cmp.Or(failed, err)
+		}
+		creator = s.WithACL(zk.OpenACL()...)
+	}
+	if err := cas.EnsurePath(ctx, creator, q.claims(), zk.Persistent); err != nil {
 		return nil, fault.PreferContextError(ctx, err)
 	}
 	return contend.Create(ctx, s, steps...)

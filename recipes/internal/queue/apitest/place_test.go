@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -167,6 +168,47 @@ func TestTakeWorksWhereItMayNotHaveAPlace(t *testing.T) {
 				if after := names(t, ctx, other, "/q-locks"); !slices.Equal(after, before) {
 					t.Errorf("the places are %q, want %q", after, before)
 				}
+			})
+		})
+	}
+}
+
+// Competing callers of Take must neither lock other consumers out of the claims, nor
+// open the claims of a protected queue to strangers.
+func TestTakeDoesNotDecideWhoMayClaim(t *testing.T) {
+	for name, protected := range map[string]bool{"open": false, "protected": true} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				const takers = 6
+				curator := func(s *zk.Session) *recipes.Queue[int] {
+					return &recipes.Queue[int]{Session: s, Path: "/q", Layout: recipes.Curator}
+				}
+				worker := session(t, ctx, c.Member(0))
+				must(t, curator(worker).PutAll(ctx, make([]int, 3*takers+1)...))
+				if protected {
+					acl := zk.ACL{Perm: zk.PermRead | zk.PermDelete, Scheme: "world", ID: "anyone"}
+					must(t, failureOf(worker.SetACL(ctx, "/q", []zk.ACL{acl}, zk.AnyVersion)))
+				}
+				c.SlowDisk(0, 2*time.Millisecond) // so that the calls overlap
+				var queues []*recipes.Queue[int]
+				for i := range takers {
+					queues = append(queues, curator(sessionAs(t, ctx, c, strconv.Itoa(i)).WithACL(zk.CreatorACL()...)))
+				}
+				var taking sync.WaitGroup
+				for _, q := range queues {
+					taking.Go(func() {
+						for range 3 {
+							if _, err := q.Take(ctx); err != nil {
+								t.Error(err)
+							}
+						}
+					})
+				}
+				taking.Wait()
+				if _, created, err := worker.Exists(ctx, "/q-locks"); err != nil || created == protected {
+					t.Errorf("/q-locks exists: %v, %v; want %v", created, err, !protected)
+				}
+				must(t, failureOf(curator(worker).Receive(ctx)))
 			})
 		})
 	}

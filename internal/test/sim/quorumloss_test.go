@@ -416,7 +416,7 @@ func (o *outage) loseAgain() {
 func TestInterruptedQuorumRecovery(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
-	testsize.Search(t, seedsOf(*seeds, 3), func(t *testing.T, seed uint64) {
+	testsize.Search(t, seedsOf(*seeds, 3, 756098959), func(t *testing.T, seed uint64) {
 		inOutage(t, seed, 6, 3, func(o *outage) {
 			o.crash(0, 1)
 			victim := o.interrupt(seed % 3)
@@ -480,7 +480,9 @@ func (o *outage) insist(members []int) []int {
 		if err == nil || errors.Is(err, zk.ErrHasQuorum) {
 			return members
 		}
-		o.fails(err, zk.ErrReconfigInProgress)
+		if !errors.Is(err, zk.ErrNoQuorumForConfig) { // another survivor may still be bound to the interrupted recovery
+			o.fails(err, zk.ErrReconfigInProgress)
+		}
 	}
 }
 

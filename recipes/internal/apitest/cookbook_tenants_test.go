@@ -200,11 +200,12 @@ func runSchedules(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	reports := recipes.NewQueue[Report](m, "/app/reports")
 	var d deliveries
 	workFor(t, ctx, 3*time.Minute, func(running context.Context) error {
-		return workSchedules(running, source(ctx, m), func(_ context.Context, customer string, due time.Time) error {
+		return workSchedules(running, source(ctx, m), func(job context.Context, customer string, due time.Time) error {
 			d.add(customer, due)
 			wants(t, setSchedule(ctx, source(ctx, other), customer, 0, 0, zone), recipes.ErrNotAcquired)
 			if customer == "gone" {
 				_, err := reports.Cancel(ctx, "report/gone")
+				<-job.Done() // on a client, the worker could otherwise acknowledge before it learns of that
 				return err
 			}
 			return nil

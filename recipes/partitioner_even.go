@@ -60,7 +60,7 @@ type evenHost struct {
 	id       string
 	items    []string // its shards in the plan
 	failures int      // how many shards it has failed to load, unless they fail on others too
-	broken   int      // how many of items are unserved, and have failed to load somewhere
+	unserved int      // how many of items it does not serve
 	serves   bool     // it serves a shard
 	loads    bool     // a shard of the last plan is still on its way to it
 }
@@ -174,8 +174,8 @@ func (e *evenPlan) place() {
 
 func (e *evenPlan) keep(item string, h *evenHost) {
 	e.give(item, h)
-	if e.fleet.Serving[item] != h.id && len(e.fleet.Failed[item]) > 0 {
-		h.broken++
+	if e.fleet.Serving[item] != h.id {
+		h.unserved++
 	}
 	if e.arriving(item, h) {
 		e.budget--
@@ -215,7 +215,9 @@ func (e *evenPlan) moveOne() bool {
 		if len(hosts[len(hosts)-1].items)+1 >= len(from.items) {
 			return false
 		}
-		share := len(from.items) - from.broken // a broken shard is passed around, and must displace no other
+		// A shard that has yet to load may be broken, although no failure is listed
+		// just now. Such a shard is passed around, and must displace no other.
+		share := len(from.items) - from.unserved
 		emptier := slices.IndexFunc(hosts, func(h *evenHost) bool { return len(h.items)+1 < share })
 		if emptier < 0 {
 			continue

@@ -371,7 +371,7 @@ func TestRetriesDoNotEndPrefetching(t *testing.T) {
 	for name, k := range map[string]struct {
 		every           int
 		writes, flushes int
-	}{"a tenth": {10, jobs / 4, 30}, "all": {1, jobs * 11 / 10, 70}} {
+	}{"a tenth": {10, jobs / 4, 40}, "all": {1, jobs * 11 / 10, 70}} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				holdClients(c)

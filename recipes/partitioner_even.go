@@ -60,7 +60,7 @@ type evenHost struct {
 	id       string
 	items    []string // its shards in the plan
 	failures int      // how many shards it has failed to load, unless they fail on others too
-	unserved int      // how many of items it does not serve
+	unloaded int      // how many of items it has yet to load
 	serves   bool     // it serves a shard
 	loads    bool     // a shard of the last plan is still on its way to it
 }
@@ -174,8 +174,8 @@ func (e *evenPlan) place() {
 
 func (e *evenPlan) keep(item string, h *evenHost) {
 	e.give(item, h)
-	if e.fleet.Serving[item] != h.id {
-		h.unserved++
+	if e.fleet.Serving[item] != h.id && (len(e.fleet.Failed[item]) > 0 || e.arriving(item, h)) {
+		h.unloaded++
 	}
 	if e.arriving(item, h) {
 		e.budget--
@@ -217,7 +217,7 @@ func (e *evenPlan) moveOne() bool {
 		}
 		// A shard that has yet to load may be broken, although no failure is listed
 		// just now. Such a shard is passed around, and must displace no other.
-		share := len(from.items) - from.unserved
+		share := len(from.items) - from.unloaded
 		emptier := slices.IndexFunc(hosts, func(h *evenHost) bool { return len(h.items)+1 < share })
 		if emptier < 0 {
 			continue

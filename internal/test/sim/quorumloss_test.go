@@ -167,6 +167,20 @@ func (o *outage) awaitStop(members ...int) {
 	}
 }
 
+// awaitStopOrYield is like awaitStop, for members that may have a leader of their
+// own by the time they notice. Such members keep running, but no longer serve.
+func (o *outage) awaitStopOrYield(members ...int) {
+	o.t.Helper()
+	for _, i := range members {
+		select {
+		case <-o.c.Member(i).Done():
+			o.fails(o.c.Member(i).Err(), zk.ErrWiped)
+		case <-time.After(time.Minute):
+			o.checkYields(i)
+		}
+	}
+}
+
 // leadWith makes a voter the leader.
 func (o *outage) leadWith(i int) {
 	o.t.Helper()
@@ -416,7 +430,7 @@ func (o *outage) loseAgain() {
 func TestInterruptedQuorumRecovery(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
-	testsize.Search(t, seedsOf(*seeds, 3, 756098959), func(t *testing.T, seed uint64) {
+	testsize.Search(t, seedsOf(*seeds, 3, 756098959, 2428373400), func(t *testing.T, seed uint64) {
 		inOutage(t, seed, 6, 3, func(o *outage) {
 			o.crash(0, 1)
 			victim := o.interrupt(seed % 3)
@@ -424,12 +438,17 @@ func TestInterruptedQuorumRecovery(t *testing.T) {
 			o.write(left[0])
 			o.c.Heal()
 			o.restart(0, 1, victim)
-			o.awaitStop(0, 1)
+			await := o.awaitStop
+			if seed%3 == 0 && victim == 2 {
+				// The third old voter was only cut off, and has been campaigning all along.
+				await = o.awaitStopOrYield
+			}
+			await(0, 1)
 			if o.isListed(left[0], victim) {
 				o.must(o.c.Member(victim).Ready(o.ctx))
 				left = append(left, victim)
 			} else {
-				o.awaitStop(victim)
+				await(victim)
 			}
 			o.check(left...)
 		})

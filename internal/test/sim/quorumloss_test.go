@@ -376,7 +376,7 @@ func (o *outage) recoverBothSides() {
 	o.c.Partition(stays, yields)
 	o.mustRecover(2, 0, 1, 4, 5)
 	o.mustRecover(4, 0, 1, 2, 3)
-	switch a, b := o.c.Member(2).RoleInfo().Term>>32, o.c.Member(4).RoleInfo().Term>>32; {
+	switch a, b := o.generation(2), o.generation(4); {
 	case a == b:
 		return // once in 4,096 times
 	case a < b:
@@ -430,7 +430,7 @@ func (o *outage) loseAgain() {
 func TestInterruptedQuorumRecovery(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
-	testsize.Search(t, seedsOf(*seeds, 3, 756098959, 2428373400), func(t *testing.T, seed uint64) {
+	testsize.Search(t, seedsOf(*seeds, 3, 29894505, 756098959, 2428373400), func(t *testing.T, seed uint64) {
 		inOutage(t, seed, 6, 3, func(o *outage) {
 			o.crash(0, 1)
 			victim := o.interrupt(seed % 3)
@@ -444,10 +444,13 @@ func TestInterruptedQuorumRecovery(t *testing.T) {
 				await = o.awaitStopOrYield
 			}
 			await(0, 1)
-			if o.isListed(left[0], victim) {
+			switch {
+			case o.generation(victim) > o.generation(left[0]):
+				left = append(left, o.replaceUnfinished(victim, left[0]))
+			case o.isListed(left[0], victim):
 				o.must(o.c.Member(victim).Ready(o.ctx))
 				left = append(left, victim)
-			} else {
+			default:
 				await(victim)
 			}
 			o.check(left...)
@@ -503,6 +506,28 @@ func (o *outage) insist(members []int) []int {
 			o.fails(err, zk.ErrReconfigInProgress)
 		}
 	}
+}
+
+// generation returns the upper half of a member's term, which each recovery raises.
+func (o *outage) generation(i int) uint64 { return o.c.Member(i).RoleInfo().Term >> 32 }
+
+// replaceUnfinished deals with a member that was alone in beginning a recovery,
+// and happened to pick a later generation than the one that succeeded. It cannot
+// follow the others, so it must ask for an empty directory. replaceUnfinished
+// gives it one, and returns the new instance.
+func (o *outage) replaceUnfinished(i, through int) int {
+	o.t.Helper()
+	const advice = "start this member again with an empty directory"
+	ctx, cancel := context.WithTimeout(o.ctx, time.Minute)
+	defer cancel()
+	if err := o.c.Member(i).Ready(ctx); err == nil || !strings.Contains(err.Error(), advice) {
+		o.must(fmt.Errorf("m%d: got %q, want an error with %q", i, fmt.Sprint(err), advice))
+	}
+	o.crash(i)
+	fresh, err := o.c.Start(o.ctx, func(cfg *zk.Config) { cfg.ID, cfg.Join = zktest.Name(i), idsOf(through) })
+	o.must(err)
+	o.must(o.c.Member(fresh).Ready(o.ctx))
+	return fresh
 }
 
 func (o *outage) isListed(by, i int) bool {

@@ -680,7 +680,7 @@ func TestAllWorkersStartAtOnceLongAfterABurst(t *testing.T) {
 
 // Q-L8. Each round has a new load of the host, and adds a random mix of jobs.
 func TestThrottleWithRandomJobsAndLoad(t *testing.T) {
-	testsize.Search(t, testsize.Seeds{Count: testsize.Scale(1, 6, 6)}, func(t *testing.T, seed uint64) {
+	testsize.Search(t, testsize.Seeds{Count: testsize.Scale(1, 6, 6), Known: []uint64{344639069}}, func(t *testing.T, seed uint64) {
 		onBusyHost(t, busyWays[seed%2], func(h *busyHost) {
 			r, laps := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
 			h.noise = func() float64 { return 0.8 + 0.4*laps.Float64() }
@@ -722,9 +722,10 @@ func (h *busyHost) randomRound(r *rand.Rand) {
 		})
 		time.Sleep(timeSlice / 2) // The model starts any number of jobs in no time, which no processor can.
 	}
-	// On a host that threatens the session, a party may have to wait until Work guesses that its jobs wait.
+	// A party may have to wait until Work guesses that its jobs wait. Work backs off after wrong guesses once the
+	// delay reaches 200 ms, half of what it considers safe. With their noise, 15 goroutines can cause that delay.
 	patience := 10 * time.Minute
-	if own < 30 {
+	if own < 15 {
 		patience = 30 * time.Second
 	}
 	for done, progressed := h.done.Load(), time.Now(); done < want; {

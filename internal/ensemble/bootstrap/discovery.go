@@ -245,11 +245,12 @@ func (v *View) Decide(own Endorsement, self, timedOut bool, voters int) Step {
 }
 
 // JoinThrough returns up to three addresses to which a join request can be
-// sent. The leader's address comes first, if it is known, because the other
-// members only forward the request to the leader.
+// sent. The leader's address comes first, because the other members only
+// forward the request to the leader. It is left out unless it has answered for
+// the ensemble, because another installation may have taken it over.
 func (v *View) JoinThrough() (addrs []string) {
 	for _, addr := range slices.Concat([]string{v.Leader}, v.Established) {
-		if addr != "" && len(addrs) < 3 && !slices.Contains(addrs, addr) {
+		if slices.Contains(v.Established, addr) && len(addrs) < 3 && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
 	}

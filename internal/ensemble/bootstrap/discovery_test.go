@@ -355,3 +355,17 @@ func TestDecideByProbes(t *testing.T) {
 		}
 	}
 }
+
+// The members may still name a leader whose address now belongs to a stranger.
+func TestJoinGoesOnlyToAddressesThatHaveAnswered(t *testing.T) {
+	for leader, want := range map[string][]string{"": {"b", "c"}, "c": {"c", "b"}, "a": {"b", "c"}} {
+		var members []Probe
+		for _, addr := range []string{"b", "c"} {
+			members = append(members, Probe{Addr: addr, Report: Report{Prevails: true, Leader: leader}})
+		}
+		v := Observe(Endorsement{}, members)
+		if got := v.JoinThrough(); !slices.Equal(got, want) {
+			t.Errorf("with the leader at %q: got %q, want %q", leader, got, want)
+		}
+	}
+}

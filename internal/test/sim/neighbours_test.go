@@ -24,7 +24,7 @@ var neighbourSeeds = flag.Int("sim.neighbours", 0, "seeds of TestNeighboursReuse
 func TestNeighboursReuseAddresses(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates two installations")
 	t.Parallel()
-	eachSeed(t, seedsOf(*neighbourSeeds, 4), func(t *testing.T, seed uint64) {
+	eachSeed(t, seedsOf(*neighbourSeeds, 4, 2791173629), func(t *testing.T, seed uint64) {
 		newCloud(t, seed, cloudConfig{usePeers: seed%2 == 0, diskless: seed/2%2 == 0, lag: dnsLags[seed/4%3]}).reuseAddresses()
 	})
 }

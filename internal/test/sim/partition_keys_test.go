@@ -155,6 +155,7 @@ func (r *run) playAlone(p part) {
 	if err := n.finish(); err != nil {
 		r.t.Fatal(err)
 	}
+	time.Sleep(r.settle) // a session that was expired by force stays until its lease has run out
 	s, err := r.c.Member(r.members()[0]).Session(r.whole)
 	if err == nil {
 		err = p.check(r.whole, s)

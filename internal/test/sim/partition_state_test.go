@@ -54,7 +54,7 @@ func (r *run) savingsPart() part {
 // workload than a savingsFleet, so that many seeds are affordable.
 func TestShardsKeepTheirState(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, seedsOf(*seeds, testsize.Scale(1, 4, 4)), func(t *testing.T, seed uint64) {
+	eachSeed(t, seedsOf(*seeds, testsize.Scale(1, 4, 4), 447637259), func(t *testing.T, seed uint64) {
 		withRun(t, shaped(seed), func(r *run) { r.playAlone(r.savingsPart()) })
 	})
 }

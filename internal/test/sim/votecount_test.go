@@ -50,8 +50,10 @@ func (f *fleet) checkVotes(before voteCount, began time.Time) error {
 	// The last change may still be on its way to the pods that stay. The wait is
 	// too short for the autopilot of a new leader to make up for a lost vote.
 	for end := time.Now().Add(time.Second); ; time.Sleep(10 * time.Millisecond) {
+		// An observer with a full disk stops as it stores its promotion, and takes that vote with it.
+		stopped := slices.DeleteFunc(without(before.heirs, before.voters...), func(p *pod) bool { return f.c.Up(p.slot) })
 		got := f.listedVoters()
-		if len(got) >= want {
+		if len(got)+len(stopped) >= want {
 			return nil
 		}
 		if time.Now().After(end) {

@@ -724,7 +724,8 @@ func (h *busyHost) randomRound(r *rand.Rand) {
 	}
 	// A party may have to wait until Work guesses that its jobs wait. Work backs off after wrong guesses once the
 	// delay reaches 200 ms, half of what it considers safe. With their noise, 15 goroutines can cause that delay.
-	patience := 10 * time.Minute
+	// The noise also makes some right guesses look wrong, and each of those quadruples the wait.
+	patience := 40 * time.Minute
 	if own < 15 {
 		patience = 30 * time.Second
 	}

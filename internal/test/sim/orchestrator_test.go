@@ -31,7 +31,7 @@ var (
 func TestOrchestrator(t *testing.T) {
 	t.Parallel()
 	// Three seeds have every workload, and six have both kinds of Deployment.
-	testsize.Search(t, seedsOf(*fleets, testsize.Scale(1, 3, 6), 2875087981), func(t *testing.T, seed uint64) {
+	testsize.Search(t, seedsOf(*fleets, testsize.Scale(1, 3, 6), 2875087981, 2959186810, 3042450277), func(t *testing.T, seed uint64) {
 		orchestrateOn(t, seed, workload(seed%3), drawPlatform(seed), func(o *orchestrator) {
 			for range *rounds {
 				o.drawRound()

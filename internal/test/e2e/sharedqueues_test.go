@@ -335,20 +335,21 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 		got := receive(t, ctx, shards, 12)
 		slices.Sort(got)
 		same(t, "from Curator's shards", got, want...)
+		s, err := m.Session(ctx)
+		done(t, err)
+		before, _, err := s.Children(ctx, "/shards")
+		done(t, err)
 		for i := range 12 {
 			done(t, shards.Put(ctx, fmt.Sprint("s", i+10)))
+		}
+		// Count before Curator runs again, because its leader may exceed the limit.
+		if names, _, err := s.Children(ctx, "/shards"); err != nil || len(names) != max(len(before), 4) {
+			t.Errorf("shards %q, %v; want Put to fill up the %d of Curator to 4", names, err, len(before))
 		}
 		p.does("consume-shards", "/shards")
 		got = p.consumed(12)
 		slices.Sort(got)
 		same(t, "from our shards", got, want...)
-		s, err := m.Session(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if names, _, err := s.Children(ctx, "/shards"); err != nil || len(names) < 2 || len(names) > 4 {
-			t.Errorf("shards %q, %v; want 2 to 4", names, err)
-		}
 	})
 }
 
